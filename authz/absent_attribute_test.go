@@ -13,10 +13,14 @@ func TestAbsentAttributes(t *testing.T) {
 		request        Request
 		allows, denies bool // whether a policy of that action matches
 	}{
-		"a certificate, without TLS":           {anyName, Request{}, false, false},
-		"a certificate, of a nameless peer":    {anyName, Request{Peer: &Peer{}}, false, true},
-		"a certificate with a URI":             {anyName, Request{Peer: &Peer{URISANs: []string{"spiffe://a/b"}}}, true, true},
-		"a certificate with a DNS name":        {anyName, Request{Peer: &Peer{DNSSANs: []string{"a.example"}}}, true, true},
+		"a certificate, without TLS":        {anyName, Request{}, false, false},
+		"a certificate, of a nameless peer": {anyName, Request{Peer: &Peer{}}, false, true},
+		"a certificate with a URI": {
+			anyName, Request{Peer: &Peer{URISANs: []string{"spiffe://a/b"}}}, true, true,
+		},
+		"a certificate with a DNS name": {
+			anyName, Request{Peer: &Peer{DNSSANs: []string{"a.example"}}}, true, true,
+		},
 		"a certificate with a subject":         {anyName, Request{Peer: &Peer{Subject: "CN=a"}}, true, true},
 		"no such metadata of a route":          {lacks(RouteMetadata), Request{HTTP: true, Path: "/"}, true, true},
 		"… on a connection, which has none":    {lacks(RouteMetadata), Request{}, false, false},
@@ -24,7 +28,9 @@ func TestAbsentAttributes(t *testing.T) {
 		"… on a connection, which may have it": {lacks(DynamicMetadata), Request{}, true, true},
 	} {
 		for action, want := range map[Action]bool{Allow: c.allows, Deny: !c.denies} {
-			set, err := Compile(action, []Policy{{Name: "p", Permissions: []Clause{Always{}}, Principals: []Clause{c.clause}}})
+			set, err := Compile(action, []Policy{
+				{Name: "p", Permissions: []Clause{Always{}}, Principals: []Clause{c.clause}},
+			})
 			if err != nil {
 				t.Fatal(err)
 			}

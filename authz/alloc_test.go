@@ -40,7 +40,9 @@ func TestCertificateClausesDoNotAllocate(t *testing.T) {
 		&authz.AddressText{Of: authz.SourceIP, Pattern: authz.Prefix("10.")},
 		&authz.AddressText{Of: authz.DestinationIP, Port: true, Pattern: authz.Exact("80")},
 	}
-	set, err := authz.Compile(authz.Allow, []authz.Policy{{"all", []authz.Clause{authz.And(clauses)}, []authz.Clause{authz.Always{}}}})
+	set, err := authz.Compile(authz.Allow, []authz.Policy{
+		{"all", []authz.Clause{authz.And(clauses)}, []authz.Clause{authz.Always{}}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -64,7 +64,8 @@ func numberedPolicySet(tb testing.TB, n int) *authz.PolicySet {
 				authz.Or{&authz.Path{Pattern: authz.Prefix(fmt.Sprintf("/service%d/", n-1-i))}},
 			}},
 			Principals: []authz.Clause{authz.And{authz.Or{&authz.FilterStateIs{
-				Key: authz.PeerPrincipal, Pattern: authz.Exact(fmt.Sprintf("spiffe://cluster.local/ns/shop/sa/client%d", n-1-i)),
+				Key:     authz.PeerPrincipal,
+				Pattern: authz.Exact(fmt.Sprintf("spiffe://cluster.local/ns/shop/sa/client%d", n-1-i)),
 			}}}},
 		})
 	}
@@ -98,7 +99,9 @@ func allClausesSet(tb testing.TB) *authz.PolicySet {
 		&authz.IP{Of: authz.DirectRemoteIP, Range: netip.MustParsePrefix("10.0.0.0/8")},
 		&authz.DestinationPort{From: 8080, To: 8081},
 		&authz.ServerName{Pattern: authz.Exact("")},
-		&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: mustRegex(tb, "spiffe://.+/ns/shop/(.+/|)sa/client0(/.+)?")},
+		&authz.FilterStateIs{
+			Key: authz.PeerPrincipal, Pattern: mustRegex(tb, "spiffe://.+/ns/shop/(.+/|)sa/client0(/.+)?"),
+		},
 		&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: mustRegex(tb, "spiffe://[^/]*/.*")},
 		&authz.Not{Clause: &authz.Authenticated{Pattern: &suffix}},
 		&authz.Not{Clause: &authz.FilterStateIP{Key: "k", Ranges: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}},
@@ -163,7 +166,9 @@ func BenchmarkDecide(b *testing.B) {
 
 func BenchmarkPrincipalRegex(b *testing.B) {
 	v := "spiffe://cluster.local/ns/shop/sa/client"
-	for _, expr := range []string{".*/ns/shop/.*", "spiffe://.+/ns/shop/(.+/|)sa/client(/.+)?", "spiffe://[^/]*/ns/shop/.*"} {
+	for _, expr := range []string{
+		".*/ns/shop/.*", "spiffe://.+/ns/shop/(.+/|)sa/client(/.+)?", "spiffe://[^/]*/ns/shop/.*",
+	} {
 		p := mustRegex(b, expr)
 		b.Run(expr, func(b *testing.B) {
 			b.ReportAllocs()

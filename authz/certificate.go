@@ -135,5 +135,7 @@ func (e *evaluation) describeCertificate(c *Certificate) Reason {
 
 // String names the address in explanations.
 func (a Address) String() string {
-	return [...]string{SourceIP: "source", DirectRemoteIP: "direct remote", RemoteIP: "remote", DestinationIP: "destination"}[a]
+	return [...]string{
+		SourceIP: "source", DirectRemoteIP: "direct remote", RemoteIP: "remote", DestinationIP: "destination",
+	}[a]
 }

@@ -63,7 +63,8 @@ func TestAddressIn(t *testing.T) {
 	} {
 		p := AddressIn(c.rng)
 		if p.match(c.v, certainMatch) != c.certainly || p.match(c.v, possibleMatch) != c.possibly {
-			t.Errorf("%q in %v: certainly %v, possibly %v", c.v, c.rng, p.match(c.v, certainMatch), p.match(c.v, possibleMatch))
+			t.Errorf("%q in %v: certainly %v, possibly %v", c.v, c.rng, p.match(c.v, certainMatch),
+				p.match(c.v, possibleMatch))
 		}
 	}
 }
@@ -90,8 +91,10 @@ func TestIPv4MappedAddress(t *testing.T) {
 		{"other text", &AddressText{Of: RemoteIP, Pattern: Prefix("11.")}, false, false},
 	} {
 		e := newTestEvaluation(r)
-		if e.matchClause(c.clause, certainMatch) != c.certainly || e.matchClause(c.clause, possibleMatch) != c.possibly {
-			t.Errorf("%s: certainly %v, possibly %v", c.name, e.matchClause(c.clause, certainMatch), e.matchClause(c.clause, possibleMatch))
+		if e.matchClause(c.clause, certainMatch) != c.certainly ||
+			e.matchClause(c.clause, possibleMatch) != c.possibly {
+			t.Errorf("%s: certainly %v, possibly %v", c.name, e.matchClause(c.clause, certainMatch),
+				e.matchClause(c.clause, possibleMatch))
 		}
 	}
 }

@@ -13,7 +13,9 @@ import (
 func checkLargeSetProperty(t *testing.T, rounds uint64, check func(w largeSetGenerator) string) {
 	t.Helper()
 	for seed := range iterationCount(rounds) {
-		w := largeSetGenerator{generator{Rand: rand.New(rand.NewPCG(seed, 4)), repeatHeaders: true, ambiguousValues: true}}
+		w := largeSetGenerator{
+			generator{Rand: rand.New(rand.NewPCG(seed, 4)), repeatHeaders: true, ambiguousValues: true},
+		}
 		if problem := check(w); problem != "" {
 			t.Fatalf("seed %d: %s", seed, problem)
 		}
@@ -40,7 +42,8 @@ func (w largeSetGenerator) optionalSet(action Action) *PolicySet {
 func (w largeSetGenerator) chain() Chain {
 	c := Chain{
 		{Shadow: w.optionalSet(Deny), Provider: "p"}, {Enforced: w.optionalSet(Log)},
-		{Shadow: w.optionalSet(Deny), Enforced: w.optionalSet(Deny)}, {Shadow: w.optionalSet(Allow), Enforced: w.optionalSet(Allow)},
+		{Shadow: w.optionalSet(Deny), Enforced: w.optionalSet(Deny)},
+		{Shadow: w.optionalSet(Allow), Enforced: w.optionalSet(Allow)},
 	}
 	return c[w.IntN(2):]
 }
@@ -62,11 +65,14 @@ func TestChainExplainAgreesWithDecide(t *testing.T) {
 				return fmt.Sprintf("stage %d decides %+v, explained as %+v", i, d, all.Decision)
 			}
 			first := slices.IndexFunc(all.Policies, func(p PolicyExplanation) bool { return p.Matched })
-			if first >= 0 && all.Policies[first].Policy != all.Decision.Policy || first < 0 && all.Decision.Policy != "" {
-				return fmt.Sprintf("stage %d: %q decides, but policy %d is the first that matched", i, all.Decision.Policy, first)
+			if first >= 0 && all.Policies[first].Policy != all.Decision.Policy ||
+				first < 0 && all.Decision.Policy != "" {
+				return fmt.Sprintf("stage %d: %q decides, but policy %d is the first that matched", i,
+					all.Decision.Policy, first)
 			}
 			if len(some.Policies) != min(n, len(all.Policies)) || some.Omitted != len(all.Policies)-len(some.Policies) {
-				return fmt.Sprintf("stage %d: asked for %d policies of %d, got %d and %d omitted", i, n, len(all.Policies), len(some.Policies), some.Omitted)
+				return fmt.Sprintf("stage %d: asked for %d policies of %d, got %d and %d omitted", i, n,
+					len(all.Policies), len(some.Policies), some.Omitted)
 			}
 			if n == 0 || len(all.Policies) == 0 {
 				continue
@@ -132,7 +138,8 @@ func TestShadowPoliciesDoNotAffectDecision(t *testing.T) {
 				bare[i].Enforced = nil
 			}
 		}
-		if with, without := c.Decide(r), bare.Decide(r); with.Allowed != without.Allowed || with.Policy != without.Policy {
+		if with, without := c.Decide(r),
+			bare.Decide(r); with.Allowed != without.Allowed || with.Policy != without.Policy {
 			return fmt.Sprintf("with shadows %+v, without %+v", with.Decision, without.Decision)
 		}
 		return ""

@@ -151,8 +151,14 @@ func ExampleChain() {
 // An explanation prints as text: who decided, and why the others did not.
 func ExampleChain_Explain() {
 	chain := authz.Chain{
-		{Enforced: compileSet(authz.Deny, namedPolicy("no-admin", &authz.Path{Pattern: authz.Prefix("/admin")}, authz.Always{}))},
-		{Enforced: compileSet(authz.Allow, namedPolicy("read", &authz.Header{Name: ":method", Pattern: authz.Exact("GET")}, authz.Always{}))},
+		{
+			Enforced: compileSet(authz.Deny,
+				namedPolicy("no-admin", &authz.Path{Pattern: authz.Prefix("/admin")}, authz.Always{})),
+		},
+		{
+			Enforced: compileSet(authz.Allow,
+				namedPolicy("read", &authz.Header{Name: ":method", Pattern: authz.Exact("GET")}, authz.Always{})),
+		},
 	}
 	fmt.Println(chain.Explain(&authz.Request{HTTP: true, Method: "POST", Path: "/cart"}))
 	// Output:
@@ -174,12 +180,16 @@ func ExamplePolicySet_ExplainTop() {
 				&authz.Header{Name: ":method", Pattern: authz.Exact("GET")},
 				&authz.Path{Pattern: authz.Prefix(fmt.Sprintf("/team%04d/", i))},
 			},
-			&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: authz.Exact(fmt.Sprintf("spiffe://cluster.local/ns/team%04d/sa/web", i))},
+			&authz.FilterStateIs{
+				Key:     authz.PeerPrincipal,
+				Pattern: authz.Exact(fmt.Sprintf("spiffe://cluster.local/ns/team%04d/sa/web", i)),
+			},
 		))
 	}
 	set := compileSet(authz.Allow, policies...)
 	fmt.Print(set.ExplainTop(&authz.Request{
-		HTTP: true, Method: "POST", Path: "/team0042/x", FilterState: principalState("spiffe://cluster.local/ns/team0042/sa/web"),
+		HTTP: true, Method: "POST", Path: "/team0042/x",
+		FilterState: principalState("spiffe://cluster.local/ns/team0042/sa/web"),
 	}, 1))
 	// Output:
 	// denied by ALLOW set: no policy matched

@@ -147,7 +147,9 @@ func (e *evaluation) selectTopPolicies(policies []compiledPolicy, first, n int) 
 }
 
 func (e *evaluation) explainPolicy(p *compiledPolicy) PolicyExplanation {
-	x := PolicyExplanation{Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Matched: e.matchPolicy(p)}
+	x := PolicyExplanation{
+		Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Matched: e.matchPolicy(p),
+	}
 	if whole := (And{p.permissions, p.principals}); x.Matched {
 		x.Reasons = e.resultReasons(whole, p.mode, true)
 	} else {

@@ -98,7 +98,8 @@ one of the following:
   - header b: expected "1", got absent
 - header c: expected "1", got absent`},
 	} {
-		lines := strings.Split(strings.TrimSuffix(mustCompileSet(Allow, policyWith("p", row.clause)).Explain(row.request).String(), "\n"), "\n")
+		lines := strings.Split(strings.TrimSuffix(mustCompileSet(Allow,
+			policyWith("p", row.clause)).Explain(row.request).String(), "\n"), "\n")
 		got := ""
 		for _, line := range lines[2:] { // after the verdict and the policy
 			got += "\n" + strings.TrimPrefix(line, "    ")
@@ -139,7 +140,8 @@ func TestNearestPolicy(t *testing.T) {
 
 // ExplainTop keeps the policy that decided, then the others that match, then the nearest, and lists them in the set's order.
 func TestExplainTopSelection(t *testing.T) {
-	s := mustCompileSet(Allow, policyWith("p", headerIsOne("a"), headerIsOne("b")), policyWith("q", headerIsOne("c")), policyWith("r", headerIsOne("d")), policyWith("s", headerIsOne("e")))
+	s := mustCompileSet(Allow, policyWith("p", headerIsOne("a"), headerIsOne("b")), policyWith("q", headerIsOne("c")),
+		policyWith("r", headerIsOne("d")), policyWith("s", headerIsOne("e")))
 	for _, c := range []struct {
 		request *Request
 		n       int
@@ -160,7 +162,8 @@ func TestExplainTopSelection(t *testing.T) {
 			got += p.Policy
 		}
 		if got != c.want || x.Nearest != c.nearest || x.Omitted != 4-len(c.want) {
-			t.Errorf("%d for %v: %q, nearest %d, %d omitted; want %q, nearest %d", c.n, c.request.Headers, got, x.Nearest, x.Omitted, c.want, c.nearest)
+			t.Errorf("%d for %v: %q, nearest %d, %d omitted; want %q, nearest %d", c.n, c.request.Headers, got,
+				x.Nearest, x.Omitted, c.want, c.nearest)
 		}
 	}
 }
@@ -172,7 +175,9 @@ func TestExplanationValues(t *testing.T) {
 		paths = append(paths, &Path{Exact(fmt.Sprint("/", i))})
 	}
 	s := mustCompileSet(Allow,
-		Policy{"p", []Clause{And{headerIsOne("a"), &Not{headerIsOne("b")}}, headerIsOne("a")}, []Clause{headerIsOne("c")}},
+		Policy{
+			"p", []Clause{And{headerIsOne("a"), &Not{headerIsOne("b")}}, headerIsOne("a")}, []Clause{headerIsOne("c")},
+		},
 		policyWith("q", paths),
 	)
 	want := []Value{{"header a", `"1"`}, {"header b", "absent"}, {"header c", "absent"}, {"path", `"/"`}}

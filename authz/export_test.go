@@ -4,7 +4,8 @@ package authz
 func DropIndex(s *PolicySet) {
 	s.index, s.attributes = nil, nil
 	for i := range s.policies {
-		s.policies[i].permissions, s.policies[i].principals = withoutIndex(s.policies[i].permissions), withoutIndex(s.policies[i].principals)
+		s.policies[i].permissions, s.policies[i].principals = withoutIndex(s.policies[i].permissions),
+			withoutIndex(s.policies[i].principals)
 	}
 }
 

@@ -38,7 +38,9 @@ func TestHostAndRemoteAddress(t *testing.T) {
 				policies := []Policy{{Name: "p", Permissions: []Clause{Always{}}, Principals: []Clause{c}}}
 				for i := 1; i < n; i++ {
 					policies = append(policies, Policy{Name: string(rune('q' + i)), Permissions: []Clause{Always{}},
-						Principals: []Clause{&IP{Of: RemoteIP, Range: netip.PrefixFrom(netip.AddrFrom4([4]byte{8, 8, 8, byte(i)}), 32)}}})
+						Principals: []Clause{
+							&IP{Of: RemoteIP, Range: netip.PrefixFrom(netip.AddrFrom4([4]byte{8, 8, 8, byte(i)}), 32)},
+						}})
 				}
 				s, err := Compile(a, policies)
 				if err != nil {
@@ -46,7 +48,10 @@ func TestHostAndRemoteAddress(t *testing.T) {
 				}
 				return s.Decide(r).Allowed
 			}
-			got := [4]bool{!decide(Deny, c.clause), decide(Allow, c.clause), !decide(Deny, &Not{c.clause}), decide(Allow, &Not{c.clause})}
+			got := [4]bool{
+				!decide(Deny, c.clause), decide(Allow, c.clause), !decide(Deny, &Not{c.clause}),
+				decide(Allow, &Not{c.clause}),
+			}
 			if want := [4]bool{c.denied, c.allowed, c.notDenied, c.notAllowed}; got != want {
 				t.Errorf("%s, %d policies: denied, allowed, and with Not: %v, want %v", c.name, n, got, want)
 			}
@@ -60,7 +65,9 @@ func TestKeepHostCase(t *testing.T) {
 		var policies []Policy
 		for i := range n {
 			policies = append(policies, Policy{Name: fmt.Sprint(i), Permissions: []Clause{Always{}},
-				Principals: []Clause{And{&Header{Name: ":authority", Pattern: Exact(fmt.Sprintf("admin%d.example", i))}}}})
+				Principals: []Clause{
+					And{&Header{Name: ":authority", Pattern: Exact(fmt.Sprintf("admin%d.example", i))}},
+				}})
 		}
 		s, err := Compile(Deny, policies)
 		if err != nil {
@@ -83,12 +90,15 @@ func TestKeepHostCase(t *testing.T) {
 
 // That holds wherever the clause stands in a policy.
 func TestKeepHostCaseInAllClauses(t *testing.T) {
-	admin, get := &Header{Name: ":authority", Pattern: Exact("admin.example")}, &Header{Name: ":method", Pattern: Exact("GET")}
+	admin, get := &Header{Name: ":authority", Pattern: Exact("admin.example")},
+		&Header{Name: ":method", Pattern: Exact("GET")}
 	long := Or{admin}
 	for i := range minIndexedAlternatives {
 		long = append(long, &Header{Name: ":authority", Pattern: Exact(fmt.Sprint(i, ".example"))})
 	}
-	for name, clause := range map[string]Clause{"And": And{get, admin}, "Or": long[:2], "an Or with an index": long, "Not": &Not{&Not{admin}}} {
+	for name, clause := range map[string]Clause{
+		"And": And{get, admin}, "Or": long[:2], "an Or with an index": long, "Not": &Not{&Not{admin}},
+	} {
 		s := mustCompileSet(Deny, policyWith("p", clause))
 		s.KeepHostCase()
 		for host, want := range map[string]bool{"admin.example": false, "ADMIN.example": true} {
@@ -117,7 +127,10 @@ func TestUnknownPeerIdentity(t *testing.T) {
 		for _, n := range []int{1, 30} { // the latter has an index
 			policies := []Policy{{Name: "p", Permissions: []Clause{Always{}}, Principals: []Clause{c.clause}}}
 			for i := 1; i < n; i++ {
-				policies = append(policies, Policy{Name: fmt.Sprint("q", i), Permissions: []Clause{&Path{Exact(fmt.Sprint("/", i))}}, Principals: []Clause{evil}})
+				policies = append(policies, Policy{
+					Name: fmt.Sprint("q", i), Permissions: []Clause{&Path{Exact(fmt.Sprint("/", i))}},
+					Principals: []Clause{evil},
+				})
 			}
 			s := mustCompileSet(c.action, policies...)
 			r := &Request{HTTP: true, Method: "GET", Path: "/"}
@@ -129,7 +142,8 @@ func TestUnknownPeerIdentity(t *testing.T) {
 				t.Errorf("%v %s, %d policies: anybody allowed %v", c.action, s.Explain(r), n, got)
 			}
 			r.FilterState = mapState{PeerPrincipal: "spiffe://cluster.local/ns/good/sa/a"}
-			if got, want := s.Decide(r).Allowed, mustCompileSet(c.action, policies...).Decide(&Request{HTTP: true, Method: "GET", Path: "/", FilterState: r.FilterState}).Allowed; got != want {
+			if got, want := s.Decide(r).Allowed, mustCompileSet(c.action, policies...).Decide(&Request{HTTP: true,
+				Method: "GET", Path: "/", FilterState: r.FilterState}).Allowed; got != want {
 				t.Errorf("%v: a client with an identity: %v, want %v", c.action, got, want)
 			}
 		}

@@ -86,7 +86,9 @@ func (b *indexer) chooseAttributes() []attribute {
 	for i := range order {
 		order[i] = i
 	}
-	slices.SortStableFunc(order, func(i, j int) int { return cmp.Compare(b.extractor.useCounts[j], b.extractor.useCounts[i]) })
+	slices.SortStableFunc(order, func(i, j int) int {
+		return cmp.Compare(b.extractor.useCounts[j], b.extractor.useCounts[i])
+	})
 	b.attributeSlots = make([]int8, len(order))
 	for i := range b.attributeSlots {
 		b.attributeSlots[i] = -1
@@ -137,7 +139,9 @@ func (b *indexer) build(x *index, reads [][]condition) {
 	for len(w.pendingGroups) > 0 {
 		groups := w.pendingGroups
 		w.pendingGroups = nil
-		slices.SortStableFunc(groups, func(a, b pendingGroup) int { return cmp.Compare(len(b.candidates), len(a.candidates)) })
+		slices.SortStableFunc(groups, func(a, b pendingGroup) int {
+			return cmp.Compare(len(b.candidates), len(a.candidates))
+		})
 		for _, g := range groups {
 			if w.keyBudget <= 0 {
 				continue
@@ -187,7 +191,8 @@ func (w *indexBuilder) buildNode(candidates []candidate) *indexNode {
 	tables := make(map[tableID]*lookupTable, len(sizes))
 	keys := make(map[tableID]map[string]indexEntry, len(sizes))
 	for id, size := range sizes {
-		tables[id], keys[id] = &lookupTable{attribute: id.attribute, test: id.test, firstMember: -1}, make(map[string]indexEntry, size)
+		tables[id], keys[id] = &lookupTable{attribute: id.attribute, test: id.test, firstMember: -1},
+			make(map[string]indexEntry, size)
 	}
 	firstGroup := len(w.groups)
 	for i, c := range candidates {
@@ -211,7 +216,8 @@ func (w *indexBuilder) buildNode(candidates []candidate) *indexNode {
 	}
 	// By where they begin: what is found early saves the later ones.
 	slices.SortFunc(n.tables, func(a, b lookupTable) int {
-		return cmp.Or(cmp.Compare(a.firstMember, b.firstMember), cmp.Compare(a.attribute, b.attribute), cmp.Compare(a.test, b.test))
+		return cmp.Or(cmp.Compare(a.firstMember, b.firstMember), cmp.Compare(a.attribute, b.attribute),
+			cmp.Compare(a.test, b.test))
 	})
 	return n
 }
@@ -333,7 +339,8 @@ func (w *indexBuilder) finishGroups(from int, candidates []candidate) {
 			continue
 		}
 		same[name] = len(w.pendingGroups)
-		w.pendingGroups = append(w.pendingGroups, pendingGroup{[]indexEntry{^indexEntry(i)}, candidatesAt(candidates, packed)})
+		w.pendingGroups = append(w.pendingGroups,
+			pendingGroup{[]indexEntry{^indexEntry(i)}, candidatesAt(candidates, packed)})
 	}
 }
 
@@ -341,7 +348,9 @@ func (w *indexBuilder) finishGroups(from int, candidates []candidate) {
 func candidatesAt(candidates []candidate, positions []int32) []candidate {
 	some := make([]candidate, 0, len(positions))
 	for _, at := range positions {
-		i, _ := slices.BinarySearchFunc(candidates, at, func(c candidate, at int32) int { return cmp.Compare(c.position, at) })
+		i, _ := slices.BinarySearchFunc(candidates, at, func(c candidate, at int32) int {
+			return cmp.Compare(c.position, at)
+		})
 		some = append(some, candidates[i])
 	}
 	return some

@@ -29,15 +29,44 @@ func TestIndexPartitionsByRarestKey(t *testing.T) {
 		clause func(i int) Clause
 		want   []string
 	}{
-		{"what is not shared", func(i int) Clause { return And{headerIs("a", 0), begins("b", i)} }, []string{"b from 0"}},
-		{"… wherever it stands", func(i int) Clause { return And{begins("b", i), headerIs("a", 0)} }, []string{"b from 0"}},
-		{"one shared key spoils a condition", func(i int) Clause { return And{Or{headerIs("a", -1), headerIs("a", i)}, begins("b", i)} }, []string{"b from 0"}},
-		{"the cheaper test, if three share it", func(i int) Clause { return And{begins("b", i), headerIs("a", i/3)} }, []string{"a from 0"}},
-		{"… but not if four do", func(i int) Clause { return And{headerIs("a", i/4), begins("b", i)} }, []string{"b from 0"}},
-		{"the rarer of the same test", func(i int) Clause { return And{headerIs("a", i/2), headerIs("b", i)} }, []string{"b from 0"}},
-		{"fewer keys", func(i int) Clause { return And{Or{headerIs("a", i/3), headerIs("c", i/3)}, headerIs("b", i/3)} }, []string{"b from 0"}},
-		{"the first of equals", func(i int) Clause { return And{headerIs("a", i), headerIs("b", i)} }, []string{"a from 0"}},
-		{"tables by their first policy", func(i int) Clause { return headerIs(string("dcba"[i/3]), i) }, []string{"d from 0", "c from 3", "b from 6", "a from 9"}},
+		{
+			"what is not shared", func(i int) Clause { return And{headerIs("a", 0), begins("b", i)} },
+			[]string{"b from 0"},
+		},
+		{
+			"… wherever it stands", func(i int) Clause { return And{begins("b", i), headerIs("a", 0)} },
+			[]string{"b from 0"},
+		},
+		{
+			"one shared key spoils a condition", func(i int) Clause {
+				return And{Or{headerIs("a", -1), headerIs("a", i)}, begins("b", i)}
+			}, []string{"b from 0"},
+		},
+		{
+			"the cheaper test, if three share it",
+			func(i int) Clause { return And{begins("b", i), headerIs("a", i/3)} }, []string{"a from 0"},
+		},
+		{
+			"… but not if four do", func(i int) Clause { return And{headerIs("a", i/4), begins("b", i)} },
+			[]string{"b from 0"},
+		},
+		{
+			"the rarer of the same test", func(i int) Clause { return And{headerIs("a", i/2), headerIs("b", i)} },
+			[]string{"b from 0"},
+		},
+		{
+			"fewer keys", func(i int) Clause {
+				return And{Or{headerIs("a", i/3), headerIs("c", i/3)}, headerIs("b", i/3)}
+			}, []string{"b from 0"},
+		},
+		{
+			"the first of equals", func(i int) Clause { return And{headerIs("a", i), headerIs("b", i)} },
+			[]string{"a from 0"},
+		},
+		{
+			"tables by their first policy", func(i int) Clause { return headerIs(string("dcba"[i/3]), i) },
+			[]string{"d from 0", "c from 3", "b from 6", "a from 9"},
+		},
 	} {
 		s := mustCompileSet(Allow, numberedPolicies(12, c.clause)...)
 		var got []string
@@ -104,7 +133,9 @@ func TestIndexSizeIsBounded(t *testing.T) {
 
 // Where there are too many attributes, those are looked up that are asked about most often.
 func TestMostFrequentAttributesAreIndexed(t *testing.T) {
-	s := mustCompileSet(Allow, numberedPolicies(maxAttributes+2, func(i int) Clause { return headerIs(fmt.Sprint(min(i, maxAttributes)), i) })...)
+	s := mustCompileSet(Allow, numberedPolicies(maxAttributes+2, func(i int) Clause {
+		return headerIs(fmt.Sprint(min(i, maxAttributes)), i)
+	})...)
 	if !slices.ContainsFunc(s.attributes, func(a attribute) bool { return a.name == fmt.Sprint(maxAttributes) }) {
 		t.Error("the one header that two policies ask about is not looked up")
 	}

@@ -26,12 +26,15 @@ func BenchmarkCrossover(b *testing.B) {
 			var policies []Policy
 			var or Or
 			for i := range n {
-				policies = append(policies, Policy{fmt.Sprintf("p%02d", i), []Clause{And{get, c.leaf(i)}}, []Clause{Always{}}})
+				policies = append(policies, Policy{
+					fmt.Sprintf("p%02d", i), []Clause{And{get, c.leaf(i)}}, []Clause{Always{}},
+				})
 				or = append(or, c.leaf(i))
 			}
 			last := fmt.Sprint(n - 1)
 			r := &Request{
-				HTTP: true, Method: "GET", Path: "/service" + last + "/x", PathNormalized: true, Authority: "shop" + last + ".example.com",
+				HTTP: true, Method: "GET", Path: "/service" + last + "/x", PathNormalized: true,
+				Authority:   "shop" + last + ".example.com",
 				FilterState: mapState{PeerPrincipal: "spiffe://cluster.local/ns/shop/sa/client" + last},
 			}
 			for _, indexed := range []bool{false, true} {
@@ -39,7 +42,9 @@ func BenchmarkCrossover(b *testing.B) {
 				if indexed {
 					least = 0
 				}
-				for kind, list := range map[string][]Policy{"policies": policies, "parts": {{"p", []Clause{or}, []Clause{Always{}}}}} {
+				for kind, list := range map[string][]Policy{
+					"policies": policies, "parts": {{"p", []Clause{or}, []Clause{Always{}}}},
+				} {
 					s := newPolicySet(Allow, len(list))
 					for i := range list {
 						if err := s.addPolicy(Allow, certainMatch, &list[i]); err != nil {

@@ -249,7 +249,10 @@ func (x *keyExtractor) selectivityRank(c *condition) int {
 	worst := 0
 	for i := range c.keys {
 		k := &c.keys[i]
-		rank := [...]int{keyExact: 0, keyExactFold: 1, keyCIDR: 3, keyPrefix: 4, keyPrefixFold: 4, keySuffix: 5, keySuffixFold: 5, keyPort: 8}[k.test]
+		rank := [...]int{
+			keyExact: 0, keyExactFold: 1, keyCIDR: 3, keyPrefix: 4, keyPrefixFold: 4, keySuffix: 5,
+			keySuffixFold: 5, keyPort: 8,
+		}[k.test]
 		switch a := &x.attributes[k.attribute]; {
 		case a.kind == attrNamespace || a.kind == attrServiceAccount:
 			rank = 2
@@ -374,7 +377,9 @@ func (x *keyExtractor) extractTemplate(t *Template) []condition {
 func (x *keyExtractor) extractValueTest(m *MetadataIs, t ValueTest, top bool) []condition {
 	switch t := t.(type) {
 	case *ValueString:
-		return x.extractPattern(attribute{kind: attrMetadata, address: Address(m.From), name: metadataName(m), metadataClause: m}, &t.Pattern)
+		return x.extractPattern(attribute{
+			kind: attrMetadata, address: Address(m.From), name: metadataName(m), metadataClause: m,
+		}, &t.Pattern)
 	case *ValueListHas:
 		if top {
 			return x.extractValueTest(m, t.Element, false)

@@ -15,8 +15,10 @@ func formatConditions(t *testing.T, c Clause) string {
 		t.Fatal(err)
 	}
 	kinds := [...]string{
-		attrPath: "path", attrHeader: "header", attrFilterState: "state", attrNamespace: "namespace", attrServiceAccount: "account",
-		attrServerName: "sni", attrPeerName: "peer", attrMetadata: "metadata", attrAddress: "address", attrPort: "port",
+		attrPath: "path", attrHeader: "header", attrFilterState: "state", attrNamespace: "namespace",
+		attrServiceAccount: "account",
+		attrServerName:     "sni", attrPeerName: "peer", attrMetadata: "metadata", attrAddress: "address",
+		attrPort: "port",
 	}
 	tests := [...]string{
 		keyExact: "is", keyExactFold: "is~", keyPrefix: "begins", keyPrefixFold: "begins~",
@@ -70,8 +72,14 @@ func TestKeyExtraction(t *testing.T) {
 		{mustTemplate(t, "/a/**"), "path begins /a/"},
 		{mustTemplate(t, "/a/*.b"), "path begins /a/; path ends .b"},
 		{&Header{Name: "Host", Pattern: Exact("A")}, "header :authority is~ a"},
-		{&Header{Name: "host", Pattern: Exact(strings.Repeat("a", 256))}, "header :authority is~ " + strings.Repeat("a", 256)},
-		{&Header{Name: "host", Pattern: Exact(strings.Repeat("a", 257))}, "header :authority begins~ " + strings.Repeat("a", 257)},
+		{
+			&Header{Name: "host", Pattern: Exact(strings.Repeat("a", 256))},
+			"header :authority is~ " + strings.Repeat("a", 256),
+		},
+		{
+			&Header{Name: "host", Pattern: Exact(strings.Repeat("a", 257))},
+			"header :authority begins~ " + strings.Repeat("a", 257),
+		},
 		{&Header{Name: "x", Pattern: a, MissingIsEmpty: true}, "header x is a"},
 		{&Header{Name: "x", Pattern: Exact(""), MissingIsEmpty: true}, ""},
 		{&Header{Name: "x", Pattern: Exact("")}, "header x is "},
@@ -105,7 +113,10 @@ func TestKeyExtraction(t *testing.T) {
 		{Or{}, "never"},
 		{Or{path("/a"), &Not{port}}, ""},
 		{Or{path("/a"), path("/a"), Or{}, path("/b")}, "path is /a or path is /b"},
-		{Or{And{methodIs("GET"), path("/a")}, And{path("/b"), methodIs("PUT")}}, "header :method is GET or header :method is PUT; path is /a or path is /b"},
+		{
+			Or{And{methodIs("GET"), path("/a")}, And{path("/b"), methodIs("PUT")}},
+			"header :method is GET or header :method is PUT; path is /a or path is /b",
+		},
 		{Or{And{&Path{Prefix("/")}, path("/a"), path("/c")}, path("/b")}, "path is /a or path is /b"},
 		{Or{And{Or{path("/a"), ten}, port}, port}, "port is 8080"},
 		{Or{And{Or{ten, path("/a")}, port}, And{path("/b"), port}}, "port is 8080"},
@@ -135,11 +146,15 @@ func TestIndexSizeThresholds(t *testing.T) {
 	for i := range 6 {
 		policies = append(policies, policyWith(fmt.Sprint(i), headerIsOne("a")))
 	}
-	if few, enough := mustCompileSet(Allow, policies[:5]...), mustCompileSet(Allow, policies...); few.index != nil || few.attributes != nil || enough.index == nil {
+	if few, enough := mustCompileSet(Allow, policies[:5]...),
+		mustCompileSet(Allow, policies...); few.index != nil || few.attributes != nil || enough.index == nil {
 		t.Errorf("of five policies: %v, of six: %v", few.index != nil, enough.index != nil)
 	}
 	for _, n := range []int{9, 10} {
-		for _, c := range []Clause{anyHeaderIsOne(n), And{headerIsOne("a"), anyHeaderIsOne(n)}, Or{headerIsOne("a"), anyHeaderIsOne(n)}, &Not{anyHeaderIsOne(n)}} {
+		for _, c := range []Clause{
+			anyHeaderIsOne(n), And{headerIsOne("a"), anyHeaderIsOne(n)}, Or{headerIsOne("a"), anyHeaderIsOne(n)},
+			&Not{anyHeaderIsOne(n)},
+		} {
 			ordered, err := CompileOrdered([]Rule{{Allow, policyWith("p", c)}})
 			if err != nil {
 				t.Fatal(err)
@@ -157,7 +172,8 @@ func TestIndexSizeThresholds(t *testing.T) {
 func TestTooManyAttributesForKeys(t *testing.T) {
 	x := newKeyExtractor()
 	x.attributes, x.useCounts = make([]attribute, 1<<15), make([]int, 1<<15)
-	if last, further, again := x.extract(headerIsOne("a")), x.extract(headerIsOne("b")), x.extract(headerIsOne("a")); last == nil || further != nil || again == nil {
+	if last, further, again := x.extract(headerIsOne("a")), x.extract(headerIsOne("b")),
+		x.extract(headerIsOne("a")); last == nil || further != nil || again == nil {
 		t.Errorf("the last attribute: %v, one more: %v, the last again: %v", last, further, again)
 	}
 }

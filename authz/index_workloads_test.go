@@ -36,7 +36,9 @@ func pathPrefixClause(format string, args ...any) authz.Clause {
 }
 
 func principalClause(format string, args ...any) authz.Clause {
-	return &authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: authz.Exact("spiffe://cluster.local" + fmt.Sprintf(format, args...))}
+	return &authz.FilterStateIs{
+		Key: authz.PeerPrincipal, Pattern: authz.Exact("spiffe://cluster.local" + fmt.Sprintf(format, args...)),
+	}
 }
 
 func principalRegexClause(tb testing.TB, format string, args ...any) authz.Clause {
@@ -50,15 +52,18 @@ func hostClause(p authz.Pattern) authz.Clause {
 func claimClause(name, value string) authz.Clause {
 	test := &authz.ValueString{Pattern: authz.Exact(value)}
 	return &authz.MetadataIs{
-		Filter: "envoy.filters.http.jwt_authn", Path: []string{"payload", name}, Value: authz.ValueAnyOf{test, &authz.ValueListHas{Element: test}},
+		Filter: "envoy.filters.http.jwt_authn", Path: []string{"payload", name},
+		Value: authz.ValueAnyOf{test, &authz.ValueListHas{Element: test}},
 	}
 }
 
 func newGetRequest(path, identity string) *authz.Request {
 	return &authz.Request{
-		HTTP: true, Method: "GET", Scheme: "http", Path: path, PathNormalized: true, Authority: "shop.example.com:8080", Headers: &singleHeader{},
+		HTTP: true, Method: "GET", Scheme: "http", Path: path, PathNormalized: true, Authority: "shop.example.com:8080",
+		Headers:     &singleHeader{},
 		FilterState: principalState("spiffe://cluster.local" + identity),
-		SourceIP:    netip.MustParseAddr("10.1.2.3"), DirectRemoteIP: netip.MustParseAddr("10.1.2.3"), RemoteIP: netip.MustParseAddr("10.1.2.3"),
+		SourceIP:    netip.MustParseAddr("10.1.2.3"), DirectRemoteIP: netip.MustParseAddr("10.1.2.3"),
+		RemoteIP:    netip.MustParseAddr("10.1.2.3"),
 		Destination: netip.MustParseAddrPort("10.96.0.1:8080"),
 	}
 }
@@ -76,29 +81,36 @@ func allWorkloads() []workload {
 	web := "/ns/shop/sa/web"
 	all := []workload{
 		{name: "design", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) { // method, path, principal
-			return authz.And{getMethodClause(), pathPrefixClause("/service%d/", i)}, principalClause("/ns/shop/sa/client%d", i)
+			return authz.And{getMethodClause(), pathPrefixClause("/service%d/", i)},
+				principalClause("/ns/shop/sa/client%d", i)
 		}, request: func(n int) *authz.Request {
 			return newGetRequest(fmt.Sprintf("/service%d/items?x=1", n-1), fmt.Sprintf("/ns/shop/sa/client%d", n-1))
 		}},
 		{name: "principals-and-paths", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) { // ten paths for each principal
 			return exactPathClause("/service%d/%d", i/10, i%10), principalClause("/ns/shop/sa/client%d", i/10)
 		}, request: func(n int) *authz.Request {
-			return newGetRequest(fmt.Sprintf("/service%d/%d", (n-1)/10, (n-1)%10), fmt.Sprintf("/ns/shop/sa/client%d", (n-1)/10))
+			return newGetRequest(fmt.Sprintf("/service%d/%d", (n-1)/10, (n-1)%10),
+				fmt.Sprintf("/ns/shop/sa/client%d", (n-1)/10))
 		}},
 		{name: "one-principal", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return authz.And{getMethodClause(), exactPathClause("/service/%d", i)}, principalClause("%s", web)
 		}, request: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d", n-1), web) }},
 		{name: "one-path", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return authz.And{getMethodClause(), exactPathClause("/service")}, principalClause("/ns/shop/sa/client%d", i)
-		}, request: func(n int) *authz.Request { return newGetRequest("/service", fmt.Sprintf("/ns/shop/sa/client%d", n-1)) }},
+		}, request: func(n int) *authz.Request {
+			return newGetRequest("/service", fmt.Sprintf("/ns/shop/sa/client%d", n-1))
+		}},
 		{name: "pairs", rule: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) { // each of both is shared by many
 			return exactPathClause("/service/%d", i%ceilSqrt(n)), principalClause("/ns/shop/sa/client%d", i/ceilSqrt(n))
 		}, request: func(n int) *authz.Request {
-			return newGetRequest(fmt.Sprintf("/service/%d", (n-1)%ceilSqrt(n)), fmt.Sprintf("/ns/shop/sa/client%d", (n-1)/ceilSqrt(n)))
+			return newGetRequest(fmt.Sprintf("/service/%d", (n-1)%ceilSqrt(n)),
+				fmt.Sprintf("/ns/shop/sa/client%d", (n-1)/ceilSqrt(n)))
 		}},
 		{name: "one-prefix", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return pathPrefixClause("/api/"), principalClause("/ns/shop/sa/client%d", i)
-		}, request: func(n int) *authz.Request { return newGetRequest("/api/x", fmt.Sprintf("/ns/shop/sa/client%d", n-1)) }},
+		}, request: func(n int) *authz.Request {
+			return newGetRequest("/api/x", fmt.Sprintf("/ns/shop/sa/client%d", n-1))
+		}},
 		{name: "prefixes", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return pathPrefixClause("/service/%d/", i), principalClause("%s", web)
 		}, request: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d/x", n-1), web) }},
@@ -109,12 +121,14 @@ func allWorkloads() []workload {
 			return pathPrefixClause("/"), principalRegexClause(tb, ".*/ns/shop%d/.*", i)
 		}, request: func(n int) *authz.Request { return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web", n-1)) }},
 		{name: "service-accounts", rule: func(tb testing.TB, i, n int) (authz.Clause, authz.Clause) {
-			return pathPrefixClause("/"), principalRegexClause(tb, "spiffe://.+/ns/shop%d/(.+/|)sa/web%d(/.+)?", i/ceilSqrt(n), i%ceilSqrt(n))
+			return pathPrefixClause("/"),
+				principalRegexClause(tb, "spiffe://.+/ns/shop%d/(.+/|)sa/web%d(/.+)?", i/ceilSqrt(n), i%ceilSqrt(n))
 		}, request: func(n int) *authz.Request {
 			return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web%d", (n-1)/ceilSqrt(n), (n-1)%ceilSqrt(n)))
 		}},
 		{name: "trust-domains", rule: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return getMethodClause(), &authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: authz.Prefix(fmt.Sprintf("spiffe://td%d/", i))}
+			return getMethodClause(),
+				&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: authz.Prefix(fmt.Sprintf("spiffe://td%d/", i))}
 		}, request: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
 			r.FilterState = principalState(fmt.Sprintf("spiffe://td%d/ns/shop/sa/web", n-1))
@@ -122,7 +136,8 @@ func allWorkloads() []workload {
 		}},
 		{name: "hosts", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			host := fmt.Sprintf("Shop%d.Example.com", i)
-			return authz.Or{hostClause(authz.Exact(host)), hostClause(authz.Prefix(host + ":"))}, principalClause("%s", web)
+			return authz.Or{hostClause(authz.Exact(host)), hostClause(authz.Prefix(host + ":"))},
+				principalClause("%s", web)
 		}, request: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
 			r.Authority = fmt.Sprintf("shop%d.example.COM:8080", n-1)
@@ -137,13 +152,18 @@ func allWorkloads() []workload {
 			return r
 		}},
 		{name: "claims", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return getMethodClause(), authz.And{claimClause("iss", "https://issuer.example.com"), claimClause("sub", fmt.Sprintf("user%d", i))}
+			return getMethodClause(), authz.And{
+				claimClause("iss", "https://issuer.example.com"), claimClause("sub", fmt.Sprintf("user%d", i)),
+			}
 		}, request: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
 			payload := &structpb.Struct{Fields: map[string]*structpb.Value{
-				"iss": structpb.NewStringValue("https://issuer.example.com"), "sub": structpb.NewStringValue(fmt.Sprintf("user%d", n-1)),
+				"iss": structpb.NewStringValue("https://issuer.example.com"),
+				"sub": structpb.NewStringValue(fmt.Sprintf("user%d", n-1)),
 			}}
-			r.Metadata = claimsMetadata{&structpb.Struct{Fields: map[string]*structpb.Value{"payload": structpb.NewStructValue(payload)}}}
+			r.Metadata = claimsMetadata{
+				&structpb.Struct{Fields: map[string]*structpb.Value{"payload": structpb.NewStructValue(payload)}},
+			}
 			return r
 		}},
 		{name: "headers", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
@@ -157,19 +177,22 @@ func allWorkloads() []workload {
 			return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact(fmt.Sprintf("user%d", i))}
 		}, request: func(n int) *authz.Request {
 			r := newGetRequest("/x", web)
-			r.Headers = &singleHeader{"x-user", append(strings.Split(strings.Repeat("x", 20), ""), fmt.Sprintf("user%d", n-1))}
-			return r
-		}},
-		{name: "repeated-header-elsewhere", action: authz.Deny, rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) { // about another attribute
-			if i == 0 {
-				return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact("root")}
+			r.Headers = &singleHeader{
+				"x-user", append(strings.Split(strings.Repeat("x", 20), ""), fmt.Sprintf("user%d", n-1)),
 			}
-			return exactPathClause("/service/%d", i), principalClause("%s", web)
-		}, request: func(n int) *authz.Request {
-			r := newGetRequest(fmt.Sprintf("/service/%d", n-1), web)
-			r.Headers = &singleHeader{"x-user", strings.Split(strings.Repeat("x", 20), "")}
 			return r
 		}},
+		{name: "repeated-header-elsewhere", action: authz.Deny,
+			rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) { // about another attribute
+				if i == 0 {
+					return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact("root")}
+				}
+				return exactPathClause("/service/%d", i), principalClause("%s", web)
+			}, request: func(n int) *authz.Request {
+				r := newGetRequest(fmt.Sprintf("/service/%d", n-1), web)
+				r.Headers = &singleHeader{"x-user", strings.Split(strings.Repeat("x", 20), "")}
+				return r
+			}},
 		{name: "many-values", rule: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) { // the same hundred principals everywhere
 			var or authz.Or
 			for j := range min(n, 100) {
@@ -262,7 +285,8 @@ func TestIndexEvaluatesFewPolicies(t *testing.T) {
 			limit = 200
 		}
 		if a.count > limit {
-			t.Errorf("%s: of %d policies so many were tried that they asked %d times for values, more than %d", s.name, n, a.count, limit)
+			t.Errorf("%s: of %d policies so many were tried that they asked %d times for values, more than %d", s.name,
+				n, a.count, limit)
 		}
 		if n := testing.AllocsPerRun(20, func() { set.Decide(r) }); n != 0 && !raceEnabled {
 			t.Errorf("%s: %v allocations", s.name, n)
@@ -325,7 +349,8 @@ func BenchmarkManyAlternatives(b *testing.B) {
 				permission, principal := s.rule(b, i, n)
 				permissions, principals = append(permissions, permission), append(principals, principal)
 			}
-			set := mustCompile(b, authz.Allow, authz.Policy{Name: "p", Permissions: permissions, Principals: principals})
+			set := mustCompile(b, authz.Allow,
+				authz.Policy{Name: "p", Permissions: permissions, Principals: principals})
 			miss := *s.request(n)
 			miss.Path, miss.Authority, miss.DirectRemoteIP = "/x", "x", netip.MustParseAddr("192.0.2.1")
 			miss.FilterState = principalState("spiffe://cluster.local/ns/elsewhere/sa/x")

@@ -44,9 +44,13 @@ func TestPoliciesMatchNormalizedPath(t *testing.T) {
 				continue // the pseudo-header has the query as well
 			}
 			for _, n := range []int{1, 40} { // the latter has an index
-				got := [3]bool{!isAllowedByClause(Deny, clause, n, r), isAllowedByClause(Allow, clause, n, r), isAllowedByClause(Allow, &Not{clause}, n, r)}
+				got := [3]bool{
+					!isAllowedByClause(Deny, clause, n, r), isAllowedByClause(Allow, clause, n, r),
+					isAllowedByClause(Allow, &Not{clause}, n, r),
+				}
 				if want := [3]bool{c.denied, c.allowed, c.except}; got != want {
-					t.Errorf("%q, %T %q, %d policies: denied, allowed, allowed but for it: %v, want %v", c.request, clause, c.pattern, n, got, want)
+					t.Errorf("%q, %T %q, %d policies: denied, allowed, allowed but for it: %v, want %v", c.request,
+						clause, c.pattern, n, got, want)
 				}
 			}
 		}
@@ -60,7 +64,10 @@ func isAllowedByClause(a Action, c Clause, n int, r *Request) (allowed bool) {
 	policies := []Policy{{Name: "z", Permissions: []Clause{c}, Principals: []Clause{Always{}}}}
 	for i := 1; i < n; i++ {
 		other := &Path{Exact(fmt.Sprint("/other/", i))}
-		policies = append(policies, Policy{Name: fmt.Sprint(i), Permissions: []Clause{And{&Header{Name: ":method", Pattern: Exact("PUT")}, other}}, Principals: []Clause{Always{}}})
+		policies = append(policies, Policy{
+			Name: fmt.Sprint(i), Permissions: []Clause{And{&Header{Name: ":method", Pattern: Exact("PUT")}, other}},
+			Principals: []Clause{Always{}},
+		})
 	}
 	return mustCompileSet(a, policies...).Decide(r).Allowed
 }
@@ -91,19 +98,23 @@ func TestIndexedPathHeader(t *testing.T) {
 // What a listener has normalised stays as it is, whatever its rules.
 func TestPrenormalizedPathIsUnchanged(t *testing.T) {
 	r := &Request{HTTP: true, Method: "GET", Path: "/cart/../admin", PathNormalized: true}
-	if !isAllowedByClause(Allow, &Path{Prefix("/cart/")}, 1, r) || !isAllowedByClause(Deny, &Path{Exact("/admin")}, 1, r) {
+	if !isAllowedByClause(Allow, &Path{Prefix("/cart/")}, 1, r) ||
+		!isAllowedByClause(Deny, &Path{Exact("/admin")}, 1, r) {
 		t.Error("the path was changed")
 	}
 }
 
 // Where routes do not look at path parameters, clauses about the path do not either; those about the header do.
 func TestIgnoredPathParameters(t *testing.T) {
-	for path, want := range map[string]bool{"/admin": true, "/admin;x=1": true, "/admin;x?q": true, "/;x/admin": false, "/other;/admin": false} {
+	for path, want := range map[string]bool{
+		"/admin": true, "/admin;x=1": true, "/admin;x?q": true, "/;x/admin": false, "/other;/admin": false,
+	} {
 		r := &Request{HTTP: true, Method: "GET", Path: path, IgnorePathParameters: true}
 		if got := !isAllowedByClause(Deny, &Path{Exact("/admin")}, 1, r); got != want {
 			t.Errorf("%s: denied %v", path, got)
 		}
-		if got := !isAllowedByClause(Deny, &Header{Name: ":path", Pattern: Exact("/admin")}, 1, r); got != (path == "/admin") {
+		if got := !isAllowedByClause(Deny, &Header{Name: ":path", Pattern: Exact("/admin")}, 1,
+			r); got != (path == "/admin") {
 			t.Errorf("%s by the header: denied %v", path, got)
 		}
 	}
@@ -115,7 +126,10 @@ func TestOtherPaths(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &Request{HTTP: true, Method: "GET", Path: "/caf%C3%A9?q", PathNormalized: true, OtherPaths: []string{"/café", "/admin/x"}}
+	r := &Request{
+		HTTP: true, Method: "GET", Path: "/caf%C3%A9?q", PathNormalized: true,
+		OtherPaths: []string{"/café", "/admin/x"},
+	}
 	for _, c := range []struct {
 		clause                  Clause
 		denied, allowed, except bool
@@ -130,7 +144,10 @@ func TestOtherPaths(t *testing.T) {
 		{&Header{Name: ":path", Pattern: Exact("/caf%C3%A9?q")}, true, true, false},
 	} {
 		for _, n := range []int{1, 40} {
-			got := [3]bool{!isAllowedByClause(Deny, c.clause, n, r), isAllowedByClause(Allow, c.clause, n, r), isAllowedByClause(Allow, &Not{c.clause}, n, r)}
+			got := [3]bool{
+				!isAllowedByClause(Deny, c.clause, n, r), isAllowedByClause(Allow, c.clause, n, r),
+				isAllowedByClause(Allow, &Not{c.clause}, n, r),
+			}
 			if want := [3]bool{c.denied, c.allowed, c.except}; got != want {
 				t.Errorf("%+v, %d policies: denied, allowed, allowed but for it: %v, want %v", c.clause, n, got, want)
 			}

@@ -112,7 +112,8 @@ func (p *Pattern) match(v string, r matchMode) bool {
 
 func addressStringInRanges(v string, ranges []netip.Prefix, r matchMode) bool {
 	addr, err := netip.ParseAddr(v)
-	return err == nil && slices.ContainsFunc(ranges, func(rng netip.Prefix) bool { return addressInRange(addr, rng, r) })
+	return err == nil &&
+		slices.ContainsFunc(ranges, func(rng netip.Prefix) bool { return addressInRange(addr, rng, r) })
 }
 
 func (p *Pattern) matchFold(v string) bool {
@@ -139,7 +140,9 @@ func (p *Pattern) matchFold(v string) bool {
 
 // String says what the pattern wants, for an explanation.
 func (p *Pattern) String() string {
-	form := [...]string{opExact: "", opPrefix: "prefix ", opSuffix: "suffix ", opContains: "containing ", opRegex: "regex "}
+	form := [...]string{
+		opExact: "", opPrefix: "prefix ", opSuffix: "suffix ", opContains: "containing ", opRegex: "regex ",
+	}
 	if p.op == opAddress {
 		return "an address in " + p.text
 	}

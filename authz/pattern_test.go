@@ -128,8 +128,10 @@ func TestExpandCaseFolding(t *testing.T) {
 
 func FuzzWithoutFolding(f *testing.F) {
 	for _, expr := range []string{
-		"(?i)abc", "a(?i)b|c", "(a(?i:b(?-i)c)d)e", `(?i)\Qa.b\Ec+`, `(?i)[]a-]`, "(?i)[^]a]", `(?i)[a\]b]`, "(?i)[[:upper:]x]", "(?i)[[:^upper:]]",
-		`(?i)\x41\x{42}\103`, `(?i)\pL\p{Lu}\P{^Lu}`, "(?P<name>(?i)k)s", "(?i)a{1,2}b*?", `(?i)\bA\z`, "(?i)é", "(?i)[k-s]", `(?i)\d\W`, "(?si)a.",
+		"(?i)abc", "a(?i)b|c", "(a(?i:b(?-i)c)d)e", `(?i)\Qa.b\Ec+`, `(?i)[]a-]`, "(?i)[^]a]", `(?i)[a\]b]`,
+		"(?i)[[:upper:]x]", "(?i)[[:^upper:]]",
+		`(?i)\x41\x{42}\103`, `(?i)\pL\p{Lu}\P{^Lu}`, "(?P<name>(?i)k)s", "(?i)a{1,2}b*?", `(?i)\bA\z`, "(?i)é",
+		"(?i)[k-s]", `(?i)\d\W`, "(?si)a.",
 		"[+-[:a:]", "(?i)[+-[:a:]]", `(?i)[\d-[:alpha:]]`,
 	} {
 		f.Add(expr, "aBc")
@@ -228,7 +230,10 @@ func TestParseInt64(t *testing.T) {
 			t.Errorf("%q: %d, %v", s, got, ok)
 		}
 	}
-	for _, s := range []string{"", "-", "+", "x", "1x", "1 2", "--1", "9223372036854775808", "-9223372036854775809", "99999999999999999999", "1_0", "0x1"} {
+	for _, s := range []string{
+		"", "-", "+", "x", "1x", "1 2", "--1", "9223372036854775808", "-9223372036854775809",
+		"99999999999999999999", "1_0", "0x1",
+	} {
 		if n, ok := parseInt64(s); ok {
 			t.Errorf("%q is %d", s, n)
 		}

@@ -21,7 +21,8 @@ func TestDecisionsForEachAction(t *testing.T) {
 			"allowed by " + name, "denied: no ALLOW policy matched",
 		},
 		{
-			Deny, Decision{Action: Deny, Policy: name, Details: "rbac_access_denied_matched_policy[a_b_c]"}, Decision{Allowed: true, Action: Deny},
+			Deny, Decision{Action: Deny, Policy: name, Details: "rbac_access_denied_matched_policy[a_b_c]"},
+			Decision{Allowed: true, Action: Deny},
 			"denied by " + name, "allowed: no DENY policy matched",
 		},
 		{
@@ -36,7 +37,8 @@ func TestDecisionsForEachAction(t *testing.T) {
 		if d := s.Decide(requestWithHeaders()); d != c.miss || d.String() != c.missedIs {
 			t.Errorf("%v, no match: %#v, %s", c.action, d, d)
 		}
-		if all := slices.Collect(s.Decisions()); !slices.Equal(all, []Decision{c.match, c.miss}) || s.Action() != c.action || s.Len() != 1 {
+		if all := slices.Collect(s.Decisions()); !slices.Equal(all, []Decision{c.match, c.miss}) ||
+			s.Action() != c.action || s.Len() != 1 {
 			t.Errorf("%v: %d policies of %v decide %v", c.action, s.Len(), s.Action(), all)
 		}
 		for d := range s.Decisions() {
@@ -53,10 +55,14 @@ func TestDecisionsForEachAction(t *testing.T) {
 
 // Compile goes by the bytes of the names, CompileOrdered by the order given.
 func TestPolicyEvaluationOrder(t *testing.T) {
-	if d := mustCompileSet(Allow, policyWith("rule[2]", Always{}), policyWith("rule[10]", Always{})).Decide(requestWithHeaders()); d.Policy != "rule[10]" {
+	if d := mustCompileSet(Allow, policyWith("rule[2]", Always{}),
+		policyWith("rule[10]", Always{})).Decide(requestWithHeaders()); d.Policy != "rule[10]" {
 		t.Errorf("Compile: %v", d)
 	}
-	s, err := CompileOrdered([]Rule{{Deny, policyWith("z", headerIsOne("a"))}, {Allow, policyWith("z", headerIsOne("b"))}, {Deny, policyWith("a", headerIsOne("b"))}})
+	s, err := CompileOrdered([]Rule{
+		{Deny, policyWith("z", headerIsOne("a"))}, {Allow, policyWith("z", headerIsOne("b"))},
+		{Deny, policyWith("a", headerIsOne("b"))},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,12 +96,14 @@ func TestChainVerdictFields(t *testing.T) {
 		return all
 	}
 	v := chain.Decide(requestWithHeaders("a"))
-	if names(v) != [4]string{"denied by opa", "allowed, and marked for logging by audit", "denied by dry deny", "allowed by dry allow"} ||
+	if names(v) != [4]string{"denied by opa", "allowed, and marked for logging by audit", "denied by dry deny",
+		"allowed by dry allow"} ||
 		v.Stage != 4 || v.String() != "allowed by allow, provided that the extension provider of opa allows it" {
 		t.Errorf("all match: %v, stage %d, %q", v, v.Stage, names(v))
 	}
 	v = chain.Decide(requestWithHeaders())
-	if names(v) != [4]string{2: "allowed: no DENY policy matched", 3: "denied: no ALLOW policy matched"} || v.Stage != 4 || v.Allowed {
+	if names(v) != [4]string{2: "allowed: no DENY policy matched", 3: "denied: no ALLOW policy matched"} ||
+		v.Stage != 4 || v.Allowed {
 		t.Errorf("none matches: %v, stage %d, %q", v, v.Stage, names(v))
 	}
 	if v = Chain(nil).Decide(requestWithHeaders()); v != (Verdict{Decision: Decision{Allowed: true}, Stage: -1}) {
@@ -140,7 +148,8 @@ func TestInvalidClausesAreRejected(t *testing.T) {
 			}
 		}
 	}
-	if _, err := CompileOrdered([]Rule{{Log + 1, policyWith("p")}}); err == nil || err.Error() != `policy "p": unknown action 3` {
+	if _, err := CompileOrdered([]Rule{{Log + 1, policyWith("p")}}); err == nil ||
+		err.Error() != `policy "p": unknown action 3` {
 		t.Errorf("an unknown action: %v", err)
 	}
 }
@@ -153,7 +162,8 @@ func TestUnknownClauseFailsClosed(t *testing.T) {
 			t.Errorf("%T wants %s", c, wanted)
 		}
 		if e.matchClause(c, certainMatch) || !e.matchClause(c, possibleMatch) {
-			t.Errorf("%T: certainly %v, possibly %v", c, e.matchClause(c, certainMatch), e.matchClause(c, possibleMatch))
+			t.Errorf("%T: certainly %v, possibly %v", c, e.matchClause(c, certainMatch),
+				e.matchClause(c, possibleMatch))
 		}
 	}
 }

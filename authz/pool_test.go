@@ -9,9 +9,16 @@ import (
 // What a set keeps from one request to the next has room, and nothing else: a decision never sees the request before.
 func TestPooledBuffersAreCleared(t *testing.T) {
 	several := &Header{Name: "x-a", Pattern: Exact("b")}
-	s := mustCompileSet(Deny, Policy{"p", []Clause{several, &Path{Exact("/a")}}, []Clause{&FilterStateIs{PeerPrincipal, Exact("x")}}})
-	s.attributes = []attribute{{kind: attrPath}, {kind: attrHeader, name: "x-a"}, {kind: attrNamespace, name: PeerPrincipal}}
-	e := s.newEvaluation(&Request{HTTP: true, Path: "/a", Headers: mapHeaders{"x-a": {"1", "2"}}, FilterState: mapState{PeerPrincipal: "spiffe://td/ns/a/sa/b/ns/c"}})
+	s := mustCompileSet(Deny, Policy{
+		"p", []Clause{several, &Path{Exact("/a")}}, []Clause{&FilterStateIs{PeerPrincipal, Exact("x")}},
+	})
+	s.attributes = []attribute{
+		{kind: attrPath}, {kind: attrHeader, name: "x-a"}, {kind: attrNamespace, name: PeerPrincipal},
+	}
+	e := s.newEvaluation(&Request{
+		HTTP: true, Path: "/a", Headers: mapHeaders{"x-a": {"1", "2"}},
+		FilterState: mapState{PeerPrincipal: "spiffe://td/ns/a/sa/b/ns/c"},
+	})
 	e.cache = &attributeCache{attributes: s.attributes}
 	for i := range s.attributes {
 		if v := e.cache.valuesOf(&e, uint8(i), possibleMatch); v.cardinality == noValue {
@@ -50,12 +57,14 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 func TestOversizedBuffersAreNotPooled(t *testing.T) {
 	for _, capacity := range []int{maxPooledCapacity, maxPooledCapacity + 1} {
 		var pool sync.Pool
-		c, values, joined := &attributeCache{valueBuffer: make([]string, 1, capacity)}, &headerLineCache{values: make([]string, 1, capacity)}, &headerLineCache{joined: make([]byte, 1, capacity)}
+		c, values, joined := &attributeCache{valueBuffer: make([]string, 1, capacity)},
+			&headerLineCache{values: make([]string, 1, capacity)}, &headerLineCache{joined: make([]byte, 1, capacity)}
 		c.release(&pool)
 		values.release(&pool)
 		joined.release(&pool)
 		want := capacity == maxPooledCapacity
-		if kept := [3]bool{len(c.valueBuffer) == 0, len(values.values) == 0, len(joined.joined) == 0}; kept != [3]bool{want, want, want} {
+		if kept := [3]bool{len(c.valueBuffer) == 0, len(values.values) == 0,
+			len(joined.joined) == 0}; kept != [3]bool{want, want, want} {
 			t.Errorf("with room for %d: cache, lines and joined lines are kept: %v", capacity, kept)
 		}
 	}

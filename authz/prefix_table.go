@@ -26,7 +26,8 @@ type prefixTable struct {
 
 func newPrefixTable(entries map[string]indexEntry, fold, backward bool) *prefixTable {
 	p := &prefixTable{
-		keys: make([]string, 0, len(entries)), parents: make([]int32, len(entries)), entries: make([]indexEntry, len(entries)),
+		keys: make([]string, 0, len(entries)), parents: make([]int32, len(entries)),
+		entries:    make([]indexEntry, len(entries)),
 		ignoreCase: fold, matchSuffixes: backward,
 	}
 	for text := range entries {

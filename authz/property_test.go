@@ -112,7 +112,10 @@ func (w generator) clause(depth int) Clause {
 	}
 	switch w.IntN(13) {
 	case 12:
-		return &AddressText{Of: Address(w.IntN(4)), Pattern: []Pattern{Prefix("10."), Exact("10.0.0.1"), Contains("::ffff:")}[w.IntN(3)]}
+		return &AddressText{
+			Of:      Address(w.IntN(4)),
+			Pattern: []Pattern{Prefix("10."), Exact("10.0.0.1"), Contains("::ffff:")}[w.IntN(3)],
+		}
 	case 0:
 		return Always{}
 	case 1:
@@ -132,7 +135,9 @@ func (w generator) clause(depth int) Clause {
 	case 7:
 		return &FilterStateIP{w.word(), []netip.Prefix{w.prefix()}, w.IntN(2) == 0}
 	case 8:
-		test := ValueAnyOf{&ValueString{w.pattern()}, &ValueListHas{&ValueString{w.pattern()}}, ValuePresent(w.IntN(2) == 0)}
+		test := ValueAnyOf{
+			&ValueString{w.pattern()}, &ValueListHas{&ValueString{w.pattern()}}, ValuePresent(w.IntN(2) == 0),
+		}
 		return &MetadataIs{DynamicMetadata, "f", []string{w.word()}, test[w.IntN(3)], w.IntN(2) == 0}
 	}
 	name := []string{"x-a", "x-b", "via"}[w.IntN(3)]
@@ -175,13 +180,17 @@ func (w generator) request() *Request {
 	if err != nil {
 		panic(err)
 	}
-	claims := &structpb.Struct{Fields: map[string]*structpb.Value{"a": structpb.NewStringValue(w.word()), "b": structpb.NewListValue(list)}}
+	claims := &structpb.Struct{
+		Fields: map[string]*structpb.Value{"a": structpb.NewStringValue(w.word()), "b": structpb.NewListValue(list)},
+	}
 	return &Request{
-		HTTP: w.IntN(8) > 0, Method: "GET", Path: w.word(), Headers: mapHeaders{"x-a": w.headerValues(), "x-b": w.headerValues(), "via": w.headerValues()},
+		HTTP: w.IntN(8) > 0, Method: "GET", Path: w.word(),
+		Headers:     mapHeaders{"x-a": w.headerValues(), "x-b": w.headerValues(), "via": w.headerValues()},
 		FilterState: mapState{"a": w.word(), "b": w.filterStateAddr()}, Metadata: fixedMetadata{claims},
 		Peer: []*Peer{nil, {URISANs: []string{w.word()}, Subject: w.word()}}[w.IntN(2)], ServerName: w.word(),
-		SourceIP: w.ambiguousAddr(), DirectRemoteIP: w.ambiguousAddr(), RemoteIP: w.ambiguousAddr(), AlsoRemoteIP: w.ambiguousAddr(),
-		Destination: netip.AddrPortFrom(w.ambiguousAddr(), uint16(80+w.IntN(3))),
+		SourceIP: w.ambiguousAddr(), DirectRemoteIP: w.ambiguousAddr(), RemoteIP: w.ambiguousAddr(),
+		AlsoRemoteIP: w.ambiguousAddr(),
+		Destination:  netip.AddrPortFrom(w.ambiguousAddr(), uint16(80+w.IntN(3))),
 	}
 }
 
@@ -331,7 +340,9 @@ func TestRepeatingHeaderGrantsNoAccess(t *testing.T) {
 			}
 			for _, line := range lines {
 				alone := *r
-				alone.Headers = mapHeaders{"x-a": {line}, "x-b": r.Headers.(mapHeaders)["x-b"], "via": r.Headers.(mapHeaders)["via"]}
+				alone.Headers = mapHeaders{
+					"x-a": {line}, "x-b": r.Headers.(mapHeaders)["x-b"], "via": r.Headers.(mapHeaders)["via"],
+				}
 				if !s.Decide(&alone).Allowed {
 					return fmt.Sprintf("%v: x-a %q is allowed, but %q alone is not", action, lines, line)
 				}
@@ -360,19 +371,32 @@ func TestCompileErrors(t *testing.T) {
 		`duplicate policy name "p"`:           {{"p", ok, ok}, {"p", ok, ok}},
 		`policy "p": permissions: nil clause`: {{"p", []Clause{nil}, ok}},
 		`policy "p": principals: nil clause`:  {{"p", ok, []Clause{And{&Not{nil}}}}},
-		`policy "p": permissions: header "": the name is empty or the match type is unknown`: {{"p", []Clause{&Header{}}, ok}},
-		`policy "p": permissions: invalid address range`:                                     {{"p", []Clause{&IP{}}, ok}},
-		`policy "p": permissions: empty path template`:                                       {{"p", []Clause{&URITemplate{}}, ok}},
-		`policy "p": permissions: filter state "k": invalid address range`:                   {{"p", []Clause{&FilterStateIP{Key: "k", Ranges: make([]netip.Prefix, 1)}}, ok}},
-		`policy "p": permissions: metadata "f": path must not be empty`:                      {{"p", []Clause{&MetadataIs{Filter: "f"}}, ok}},
-		`policy "p": permissions: metadata: value test is nil`:                               {{"p", []Clause{&MetadataIs{Filter: "f", Path: []string{"a"}}}, ok}},
+		`policy "p": permissions: header "": the name is empty or the match type is unknown`: {
+			{"p", []Clause{&Header{}}, ok},
+		},
+		`policy "p": permissions: invalid address range`: {
+			{"p", []Clause{&IP{}}, ok},
+		},
+		`policy "p": permissions: empty path template`: {
+			{"p", []Clause{&URITemplate{}}, ok},
+		},
+		`policy "p": permissions: filter state "k": invalid address range`: {
+			{"p", []Clause{&FilterStateIP{Key: "k", Ranges: make([]netip.Prefix, 1)}}, ok},
+		},
+		`policy "p": permissions: metadata "f": path must not be empty`: {
+			{"p", []Clause{&MetadataIs{Filter: "f"}}, ok},
+		},
+		`policy "p": permissions: metadata: value test is nil`: {
+			{"p", []Clause{&MetadataIs{Filter: "f", Path: []string{"a"}}}, ok},
+		},
 	} {
 		if s, err := Compile(Allow, policies); err == nil || err.Error() != name || s != nil {
 			t.Errorf("%v, want %s", err, name)
 		}
 	}
 	for _, c := range []Clause{(*Not)(nil), (*Header)(nil), (*Authenticated)(nil), And{&Not{(*IP)(nil)}}} {
-		if _, err := Compile(Allow, []Policy{{"p", ok, []Clause{c}}}); err == nil || err.Error() != `policy "p": principals: nil clause` {
+		if _, err := Compile(Allow, []Policy{{"p", ok, []Clause{c}}}); err == nil ||
+			err.Error() != `policy "p": principals: nil clause` {
 			t.Errorf("%T: %v", c, err)
 		}
 	}

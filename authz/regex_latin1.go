@@ -19,7 +19,8 @@ import (
 // overBytes rewrites an expression so that Go's regexp reads it as RE2 reads it in Latin-1. An error is what RE2 refuses there.
 func toLatin1Regex(expr string) (string, error) {
 	if escape, ok := findWideEscape(expr); ok {
-		return "", fmt.Errorf("invalid escape %s: regular expressions match bytes, so the value must not exceed 255", escape)
+		return "", fmt.Errorf("invalid escape %s: regular expressions match bytes, so the value must not exceed 255",
+			escape)
 	}
 	expr = bytesToRunes(expr)
 	if _, err := syntax.Parse(expr, syntax.Perl); err != nil {

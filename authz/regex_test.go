@@ -82,7 +82,8 @@ func TestUnterminatedQuoteIsRejected(t *testing.T) {
 func TestMaxLengthRegex(t *testing.T) {
 	host := strings.Repeat("a", maxRegexLength)
 	clause := &Header{Name: "host", Pattern: mustRegex(t, host)}
-	if isAllowedByClause(Deny, clause, 1, &Request{HTTP: true, Authority: host}) || !isAllowedByClause(Deny, clause, 1, &Request{HTTP: true}) {
+	if isAllowedByClause(Deny, clause, 1, &Request{HTTP: true, Authority: host}) ||
+		!isAllowedByClause(Deny, clause, 1, &Request{HTTP: true}) {
 		t.Error("it does not deny its host alone")
 	}
 }
@@ -163,7 +164,8 @@ func TestEscapeAndClassLength(t *testing.T) {
 		`[a] ]`, `[^a] ]`, `[^^] ]`, `[]] ]`, `[]a] ]`, `[^]] ]`, `[a\]b] ]`, `[\\] ]`, `[é] ]`,
 		`[[:alpha:]] ]`, `[[:alpha:][:digit:]x] ]`, `[[:a] b`, `[[:] a`, `[[:a:]] ]`, `[[a] :]`, `[a:] :]`,
 		`[a-] ]`, `[-a] ]`, `[a-z] ]`, `[+-\]] ]`, `[+-[:a:] ]`, `[\t-[:a:] ]`, `[]-a] ]`,
-		`[a-z-[:alpha:]] ]`, `[a-é-[:alpha:]] ]`, `[\d-[:alpha:]] ]`, `[\pL-[:alpha:]] ]`, `[[:digit:]-[:alpha:]] ]`, `[ad-[:a:] ]`,
+		`[a-z-[:alpha:]] ]`, `[a-é-[:alpha:]] ]`, `[\d-[:alpha:]] ]`, `[\pL-[:alpha:]] ]`,
+		`[[:digit:]-[:alpha:]] ]`, `[ad-[:a:] ]`,
 	} {
 		piece, rest, _ := strings.Cut(row, " ")
 		length := classLen
@@ -181,14 +183,17 @@ func TestIgnoreCaseKeepsAddressPatterns(t *testing.T) {
 	ranges := []netip.Prefix{netip.MustParsePrefix("2001:db8::/32")}
 	p := AddressIn(ranges...).IgnoreCase()
 	ranges[0] = netip.Prefix{} // the pattern has a copy
-	if !p.Match("2001:DB8::1") || isAllowedByClause(Deny, &Header{Name: "host", Pattern: p}, 1, &Request{HTTP: true, Authority: "2001:DB8::1"}) {
+	if !p.Match("2001:DB8::1") ||
+		isAllowedByClause(Deny, &Header{Name: "host", Pattern: p}, 1, &Request{HTTP: true, Authority: "2001:DB8::1"}) {
 		t.Errorf("%s does not match", &p)
 	}
 }
 
 // Letters are A to Z: their neighbours in ASCII have no other case.
 func TestIgnoreCaseFoldsOnlyLetters(t *testing.T) {
-	for text, want := range map[[2]string]bool{{"AZ", "az"}: true, {"az", "AZ"}: true, {"@", "`"}: false, {"[", "{"}: false} {
+	for text, want := range map[[2]string]bool{
+		{"AZ", "az"}: true, {"az", "AZ"}: true, {"@", "`"}: false, {"[", "{"}: false,
+	} {
 		for _, p := range []Pattern{Exact(text[0]), Prefix(text[0]), Suffix(text[0]), Contains(text[0])} {
 			if p = p.IgnoreCase(); p.Match(text[1]) != want {
 				t.Errorf("%s on %q: %v", &p, text[1], !want)

@@ -27,7 +27,8 @@ func (r *Request) SetIdentity(identity string) error {
 			identity = spiffeScheme + identity
 		}
 		if !isSPIFFEID(identity) {
-			err = fmt.Errorf("invalid identity %q: must be a SPIFFE ID such as spiffe://cluster.local/ns/shop/sa/web", identity)
+			err = fmt.Errorf("invalid identity %q: must be a SPIFFE ID such as spiffe://cluster.local/ns/shop/sa/web",
+				identity)
 			identity = ""
 		}
 	}
@@ -47,7 +48,9 @@ func isSPIFFEID(id string) bool {
 		return false
 	}
 	return u.Host != "" && u.Port() == "" && u.Path != "" &&
-		!slices.ContainsFunc(strings.Split(u.Path[1:], "/"), func(s string) bool { return s == "" || s == "." || s == ".." })
+		!slices.ContainsFunc(strings.Split(u.Path[1:], "/"), func(s string) bool {
+			return s == "" || s == "." || s == ".."
+		})
 }
 
 type identityFilterState struct {

@@ -8,8 +8,10 @@ import (
 // FuzzParseSource: a name that is understood is one that istiod writes, and says who wrote the policy without doubt.
 func FuzzParseSource(f *testing.F) {
 	for _, s := range []string{
-		"ns[shop]-policy[cart]-rule[0]", "istio-ext-authz-opa-ns[shop]-policy[cart]-rule[12]", "istio-ext-authz-ns[a]-policy[b]-rule[1]-deny-due-to-bad-CUSTOM-action",
-		"ns[a]-policy[b]-rule[01]", "ns[a]-policy[b]-rule[-1]", "ns[]-policy[]-rule[0]", "istio-ext-authz-a-ns[b-ns[c]-policy[d]-rule[0]",
+		"ns[shop]-policy[cart]-rule[0]", "istio-ext-authz-opa-ns[shop]-policy[cart]-rule[12]",
+		"istio-ext-authz-ns[a]-policy[b]-rule[1]-deny-due-to-bad-CUSTOM-action",
+		"ns[a]-policy[b]-rule[01]", "ns[a]-policy[b]-rule[-1]", "ns[]-policy[]-rule[0]",
+		"istio-ext-authz-a-ns[b-ns[c]-policy[d]-rule[0]",
 	} {
 		f.Add(s)
 	}

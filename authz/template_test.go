@@ -51,7 +51,8 @@ func TestTemplate(t *testing.T) {
 
 func TestTemplateErrors(t *testing.T) {
 	for _, text := range []string{
-		"", "a", "/a//b", "/***", "/**/*", "/**/**", "/**/{a}", "/{a", "/{}", "/{1a}", "/{_a}", "/{a-b}", "/{a:b}", "/{a/b}", "/{a[b}", "/{a`b}", "/{a=}", "/{a=*/}", "/{a=*b}",
+		"", "a", "/a//b", "/***", "/**/*", "/**/**", "/**/{a}", "/{a", "/{}", "/{1a}", "/{_a}", "/{a-b}", "/{a:b}",
+		"/{a/b}", "/{a[b}", "/{a`b}", "/{a=}", "/{a=*/}", "/{a=*b}",
 		"/{a}/{a}", "/{abcdefghijklmnopq}", "/{a}/{b}/{c}/{d}/{e}/{f}", "/*a/b", "/a b", "/é", "/a?b", "/{a}{b}",
 	} {
 		if tmpl, err := ParseTemplate(text); err == nil {
@@ -103,8 +104,12 @@ func TestWildcardMatchesOnlyPchar(t *testing.T) {
 
 // FuzzTemplate holds the matcher against the regular expression that Envoy's documentation gives for each wildcard.
 func FuzzTemplate(f *testing.F) {
-	for _, text := range []string{"/", "/a/*/c", "/a/**", "/**/z", "/*/x/**/z.html", "/*.html", "/**.html", "/*/*/", "/a/"} {
-		for _, path := range []string{"/", "/a/b/c", "/a/", "//z", "/q/x//z.html", "/a.html", "/a/b/", "/a=b", "/a/.html"} {
+	for _, text := range []string{
+		"/", "/a/*/c", "/a/**", "/**/z", "/*/x/**/z.html", "/*.html", "/**.html", "/*/*/", "/a/",
+	} {
+		for _, path := range []string{
+			"/", "/a/b/c", "/a/", "//z", "/q/x//z.html", "/a.html", "/a/b/", "/a=b", "/a/.html",
+		} {
 			f.Add(text, path)
 		}
 	}

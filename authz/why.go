@@ -37,7 +37,9 @@ func (s *PolicySet) Why(r *Request, clauses int) Why {
 	if first < len(s.policies) {
 		p := &s.policies[first]
 		w.Decision, w.Looked = p.matchDecision, 1
-		w.Policy = PolicyExplanation{Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Matched: true}
+		w.Policy = PolicyExplanation{
+			Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Matched: true,
+		}
 		if size, ok := p.countClauses(clauses); ok {
 			w.Spent = size
 			w.Policy.Reasons = e.resultReasons(And{p.permissions, p.principals}, p.mode, true)
@@ -56,7 +58,9 @@ func (s *PolicySet) Why(r *Request, clauses int) Why {
 		reasons := e.mismatchReasons(And{p.permissions, p.principals}, p.mode, true)
 		if d := matchDistance(reasons); i == 0 || d < nearest {
 			nearest = d
-			w.Policy = PolicyExplanation{Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Reasons: reasons}
+			w.Policy = PolicyExplanation{
+				Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Reasons: reasons,
+			}
 		}
 	}
 	return w

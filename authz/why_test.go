@@ -15,7 +15,8 @@ func TestWhyReportsNearestPolicy(t *testing.T) {
 	policy := func(name string, clauses ...Clause) Policy {
 		return Policy{Name: name, Permissions: []Clause{And(clauses)}, Principals: []Clause{Always{}}}
 	}
-	s := mustCompileSet(Allow, policy("a", is("x-a"), is("x-b"), is("x-c")), policy("b", is("x-a")), policy("c", is("x-a"), is("x-b")), policy("d", is("x-d")))
+	s := mustCompileSet(Allow, policy("a", is("x-a"), is("x-b"), is("x-c")), policy("b", is("x-a")),
+		policy("c", is("x-a"), is("x-b")), policy("d", is("x-d")))
 	r := &Request{HTTP: true, Method: "GET", Path: "/", Headers: mapHeaders{}}
 	if w := s.Why(r, 1000); w.Policy.Policy != "b" || w.Looked != 4 || w.Policies != 4 || len(w.Policy.Reasons) != 1 {
 		t.Errorf("%+v", w)
@@ -31,7 +32,10 @@ func TestWhyReportsNearestPolicy(t *testing.T) {
 
 // The first line of an explanation is the verdict.
 func TestExplanationStartsWithDecision(t *testing.T) {
-	get := Policy{Name: "get", Permissions: []Clause{&Header{Name: ":method", Pattern: Exact("GET")}}, Principals: []Clause{Always{}}}
+	get := Policy{
+		Name: "get", Permissions: []Clause{&Header{Name: ":method", Pattern: Exact("GET")}},
+		Principals: []Clause{Always{}},
+	}
 	allow, deny := mustCompileSet(Allow, get), mustCompileSet(Deny, get)
 	for _, c := range []struct {
 		chain     Chain
@@ -41,7 +45,10 @@ func TestExplanationStartsWithDecision(t *testing.T) {
 		{Chain{{Shadow: deny}}, "allowed: no policy is enforced", "allowed: no policy is enforced"},
 		{Chain{{Enforced: allow}}, "allowed", "denied: no ALLOW policy matched"},
 		{Chain{{Enforced: deny}}, "denied by get", "allowed"},
-		{Chain{{Shadow: deny, Provider: "opa"}, {Enforced: allow}}, "allowed if the extension provider of get allows it", "denied: no ALLOW policy matched"},
+		{
+			Chain{{Shadow: deny, Provider: "opa"}, {Enforced: allow}},
+			"allowed if the extension provider of get allows it", "denied: no ALLOW policy matched",
+		},
 	} {
 		for method, want := range map[string]string{"GET": c.get, "POST": c.post} {
 			first, _, _ := strings.Cut(c.chain.Explain(&Request{HTTP: true, Method: method, Path: "/"}).String(), "\n")
@@ -49,7 +56,9 @@ func TestExplanationStartsWithDecision(t *testing.T) {
 				t.Errorf("%s: %q, want %q", method, first, want)
 			}
 			formatted := c.chain.Decide(&Request{HTTP: true, Method: method, Path: "/"}).String()
-			if mentionsProvider := strings.Contains(formatted, "extension provider"); mentionsProvider != strings.Contains(want, "provider") || strings.HasPrefix(formatted, "allowed") != strings.HasPrefix(want, "allowed") {
+			if mentionsProvider := strings.Contains(formatted,
+				"extension provider"); mentionsProvider != strings.Contains(want, "provider") ||
+				strings.HasPrefix(formatted, "allowed") != strings.HasPrefix(want, "allowed") {
 				t.Errorf("%s: %q, and the explanation says %q", method, formatted, want)
 			}
 		}
@@ -69,14 +78,22 @@ func TestReasonFormatting(t *testing.T) {
 		{claim(text("true")), true, `true (a boolean)`},
 		{claim(ValueBool(false)), true, `true`},
 		{claim(text("b")), "a", `"a"`},
-		{Or{And{header("x-a"), header("x-b")}}, "", `header x-a: expected "1", got absent; header x-b: expected "1", got absent`},
-		{Or{And{header("x-a"), header("x-b")}, header("x-c")}, "", `one of (header x-a: expected "1", got absent; header x-b: expected "1", got absent) or (header x-c: expected "1", got absent)`},
+		{
+			Or{And{header("x-a"), header("x-b")}}, "",
+			`header x-a: expected "1", got absent; header x-b: expected "1", got absent`,
+		},
+		{
+			Or{And{header("x-a"), header("x-b")}, header("x-c")}, "",
+			`one of (header x-a: expected "1", got absent; header x-b: expected "1", got absent) or (header x-c: expected "1", got absent)`,
+		},
 	} {
 		s, err := structpb.NewStruct(map[string]any{"k": c.value})
 		if err != nil {
 			t.Fatal(err)
 		}
-		x := mustCompileSet(Allow, Policy{"p", []Clause{c.clause}, []Clause{Always{}}}).Explain(&Request{HTTP: true, Path: "/", Headers: mapHeaders{}, Metadata: fixedMetadata{s}})
+		x := mustCompileSet(Allow, Policy{"p", []Clause{c.clause}, []Clause{Always{}}}).Explain(&Request{
+			HTTP: true, Path: "/", Headers: mapHeaders{}, Metadata: fixedMetadata{s},
+		})
 		var got []string
 		for _, r := range x.Policies[0].Reasons {
 			if r.AnyOf == nil && c.value != "" {
@@ -108,7 +125,8 @@ func TestWhyRespectsClauseBudget(t *testing.T) {
 		for _, r := range []*Request{requestWithHeaders(), requestWithHeaders("a", "b", "0")} {
 			d := s.Decide(r)
 			full := s.Explain(r).Policies[0]
-			if w := s.Why(r, c.clauses); w.Decision != d || w.Spent != c.clauses || w.Looked != 1 || w.Policies != 1 || !reflect.DeepEqual(w.Policy, full) {
+			if w := s.Why(r, c.clauses); w.Decision != d || w.Spent != c.clauses || w.Looked != 1 || w.Policies != 1 ||
+				!reflect.DeepEqual(w.Policy, full) {
 				t.Errorf("%s, with just enough: %+v", name, w)
 			}
 			want := Why{Decision: d, Policies: 1}
@@ -122,14 +140,16 @@ func TestWhyRespectsClauseBudget(t *testing.T) {
 			}
 		}
 	}
-	s := mustCompileSet(Allow, policyWith("a", headerIsOne("a")), policyWith("b", many), policyWith("c", headerIsOne("c")))
+	s := mustCompileSet(Allow, policyWith("a", headerIsOne("a")), policyWith("b", many),
+		policyWith("c", headerIsOne("c")))
 	if w := s.Why(requestWithHeaders(), 6); w.Looked != 1 || w.Spent != 2 {
 		t.Errorf("it goes on after a policy that is too large: %+v", w)
 	}
 	if w := s.Why(requestWithHeaders(), minIndexedAlternatives+2); w.Looked != 1 {
 		t.Errorf("what is spent on one policy is left for the next: %+v", w)
 	}
-	if w := (*PolicySet)(nil).Why(requestWithHeaders(), 1); !reflect.DeepEqual(w, Why{Decision: Decision{Allowed: true}}) {
+	if w := (*PolicySet)(nil).Why(requestWithHeaders(),
+		1); !reflect.DeepEqual(w, Why{Decision: Decision{Allowed: true}}) {
 		t.Errorf("of a nil set: %+v", w)
 	}
 }

@@ -38,7 +38,9 @@ func TestRepeatedHeaderIsReadOnce(t *testing.T) {
 	var all []Policy
 	for i := range policies {
 		pattern := Contains(fmt.Sprint("z", i)) // nothing that an index could look up
-		all = append(all, Policy{fmt.Sprint("p", i), []Clause{&Header{Name: "x-a", Pattern: pattern}}, []Clause{Always{}}})
+		all = append(all, Policy{
+			fmt.Sprint("p", i), []Clause{&Header{Name: "x-a", Pattern: pattern}}, []Clause{Always{}},
+		})
 	}
 	for _, action := range []Action{Allow, Deny} {
 		r := &countingAttributes{mapHeaders: mapHeaders{"x-a": numberedLines("a", lines)}}
@@ -56,14 +58,18 @@ func TestRepeatedHeaderDoesNotMultiplyEvaluations(t *testing.T) {
 	for _, line := range numberedLines("a", lines) {
 		values = append(values, &Header{Name: "x-a", Pattern: Exact(line)})
 	}
-	for name, clause := range map[string]Clause{"one key": &Header{Name: "x-a", Pattern: Prefix("a")}, "a key for each line": values} {
+	for name, clause := range map[string]Clause{
+		"one key": &Header{Name: "x-a", Pattern: Prefix("a")}, "a key for each line": values,
+	} {
 		var all []Policy
 		for i := range policies {
 			tried := &FilterStateIs{Key: "k", Pattern: Contains(fmt.Sprintf("z%03d", i))}
 			all = append(all, Policy{fmt.Sprint("p", i), []Clause{And{tried, clause}}, []Clause{Always{}}})
 		}
 		for _, policy := range []Policy{{}, all[policies/2]} { // none holds, or one does
-			r := &countingAttributes{mapHeaders: mapHeaders{"x-a": numberedLines("a", lines)}, mapState: mapState{"k": "none"}}
+			r := &countingAttributes{
+				mapHeaders: mapHeaders{"x-a": numberedLines("a", lines)}, mapState: mapState{"k": "none"},
+			}
 			if policy.Name != "" {
 				r.mapState["k"] = fmt.Sprintf("z%03d", policies/2)
 			}
@@ -113,7 +119,9 @@ func BenchmarkExplainManyPrincipals(b *testing.B) {
 	for _, n := range []int{1_000, 10_000, 100_000} {
 		var principals []Clause
 		for i := range n {
-			principals = append(principals, &FilterStateIs{PeerPrincipal, Exact(fmt.Sprint("spiffe://cluster.local/ns/shop/sa/", i))})
+			principals = append(principals, &FilterStateIs{
+				PeerPrincipal, Exact(fmt.Sprint("spiffe://cluster.local/ns/shop/sa/", i)),
+			})
 		}
 		s := mustCompileSet(Allow, Policy{"p", []Clause{Always{}}, principals})
 		r := &Request{FilterState: mapState{PeerPrincipal: "spiffe://cluster.local/ns/shop/sa/x"}}
@@ -128,12 +136,16 @@ func BenchmarkExplainManyPrincipals(b *testing.B) {
 func BenchmarkRepeatedHeaders(b *testing.B) {
 	var all []Policy
 	for i := range 10_000 {
-		clauses := And{&Header{Name: "x-a", Pattern: Prefix("a")}, &Header{Name: "x-b", Pattern: Contains(fmt.Sprint("z", i))}}
+		clauses := And{
+			&Header{Name: "x-a", Pattern: Prefix("a")}, &Header{Name: "x-b", Pattern: Contains(fmt.Sprint("z", i))},
+		}
 		all = append(all, Policy{fmt.Sprintf("p%04d", i), []Clause{clauses}, []Clause{Always{}}})
 	}
 	s := mustCompileSet(Deny, all...)
 	for _, lines := range []int{1, 10, 50} {
-		r := &Request{HTTP: true, Headers: mapHeaders{"x-a": numberedLines("a", lines), "x-b": numberedLines("b", lines)}}
+		r := &Request{
+			HTTP: true, Headers: mapHeaders{"x-a": numberedLines("a", lines), "x-b": numberedLines("b", lines)},
+		}
 		b.Run(fmt.Sprint("lines-", lines), func(b *testing.B) {
 			for b.Loop() {
 				s.Decide(r)

@@ -34,7 +34,9 @@ func (r *release) writeArchives(docs []document) error {
 }
 
 // each calls add for the program and its documents.
-func forEachArchiveFile(binaryName string, binary []byte, docs []document, add func(name string, mode fs.FileMode, data []byte) error) error {
+func forEachArchiveFile(
+	binaryName string, binary []byte, docs []document, add func(name string, mode fs.FileMode, data []byte) error,
+) error {
 	err := add(binaryName, 0o755, binary)
 	for _, d := range docs {
 		if d.archivePath != "" {
@@ -48,7 +50,9 @@ func (r *release) packTarball(dir, binaryName string, binary []byte, docs []docu
 	var plain bytes.Buffer
 	w := tar.NewWriter(&plain)
 	err := forEachArchiveFile(binaryName, binary, docs, func(name string, mode fs.FileMode, data []byte) error {
-		err := w.WriteHeader(&tar.Header{Name: dir + "/" + name, Mode: int64(mode), Size: int64(len(data)), ModTime: r.date, Typeflag: tar.TypeReg})
+		err := w.WriteHeader(&tar.Header{
+			Name: dir + "/" + name, Mode: int64(mode), Size: int64(len(data)), ModTime: r.date, Typeflag: tar.TypeReg,
+		})
 		if err != nil {
 			return err
 		}

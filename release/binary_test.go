@@ -25,7 +25,9 @@ func TestArchives(t *testing.T) {
 			}
 			_, version := releaseArtifact(t, "")
 			unpacked := filepath.Join(dir, "gowaypoint_"+version+"_"+target.os+"_"+target.arch)
-			for _, name := range []string{"LICENSE", "THIRD-PARTY-LICENSES", "README.md", "man/waypoint-authz-check.1", "completions/_waypoint"} {
+			for _, name := range []string{
+				"LICENSE", "THIRD-PARTY-LICENSES", "README.md", "man/waypoint-authz-check.1", "completions/_waypoint",
+			} {
 				if len(readFile(t, filepath.Join(unpacked, name))) == 0 {
 					t.Errorf("%s is empty", name)
 				}
@@ -44,7 +46,8 @@ func TestArchives(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer func() { _ = f.Close() }()
-				if want := map[string]macho.Cpu{"amd64": macho.CpuAmd64, "arm64": macho.CpuArm64}[target.arch]; f.Cpu != want || f.Type != macho.TypeExec {
+				if want := map[string]macho.Cpu{"amd64": macho.CpuAmd64,
+					"arm64": macho.CpuArm64}[target.arch]; f.Cpu != want || f.Type != macho.TypeExec {
 					t.Errorf("a %v for %v", f.Type, f.Cpu)
 				}
 				if target.arch == "arm64" && !hasCodeSignature(f) {
@@ -99,7 +102,9 @@ func commandForArch(t *testing.T, binary, arch string) []string {
 	if arch == runtime.GOARCH {
 		return []string{binary}
 	}
-	return []string{requireTool(t, map[string]string{"amd64": "qemu-x86_64", "arm64": "qemu-aarch64"}[arch], "qemu-user"), binary}
+	return []string{
+		requireTool(t, map[string]string{"amd64": "qemu-x86_64", "arm64": "qemu-aarch64"}[arch], "qemu-user"), binary,
+	}
 }
 
 const policyYAML = `apiVersion: security.istio.io/v1
@@ -113,7 +118,8 @@ spec:
 // works runs what a new user runs first: the version, a test of a policy, and the demo with a request that is allowed and one that is not.
 func smokeTest(t *testing.T, version string, command ...string) {
 	t.Helper()
-	if got := mustRun(t, append(command, "version")...); !strings.HasPrefix(got, "gowaypoint "+version+" (revision ") || strings.Contains(got, "unknown") {
+	if got := mustRun(t, append(command, "version")...); !strings.HasPrefix(got, "gowaypoint "+version+" (revision ") ||
+		strings.Contains(got, "unknown") {
 		t.Errorf("waypoint version: %s", got)
 	}
 	dir := t.TempDir()
@@ -121,7 +127,8 @@ func smokeTest(t *testing.T, version string, command ...string) {
 		t.Fatal(err)
 	}
 	for method, want := range map[string]string{"GET": "ALLOW", "POST": "DENY"} {
-		out, err := runInDir(t, dir, nil, append(command, "authz", "check", "policy.yaml", "--method", method, "--path", "/")...)
+		out, err := runInDir(t, dir, nil,
+			append(command, "authz", "check", "policy.yaml", "--method", method, "--path", "/")...)
 		if !strings.HasPrefix(out, want) {
 			t.Errorf("%s: %s, %v", method, out, err)
 		}

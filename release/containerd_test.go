@@ -50,7 +50,8 @@ disabled_plugins = ["io.containerd.grpc.v1.cri"]
 		}
 	}
 	archive, version := releaseArtifact(t, "gowaypoint_VERSION_image.tar")
-	if out, err := ctr("images", "import", "--all-platforms", "--digests", "--snapshotter=native", archive); err != nil {
+	if out, err := ctr("images", "import", "--all-platforms", "--digests", "--snapshotter=native",
+		archive); err != nil {
 		t.Fatal(out, err)
 	}
 	list, err := ctr("images", "ls", "name==docker.io/gowaypoint/waypoint:"+version)

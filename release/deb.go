@@ -29,13 +29,19 @@ func (r *release) writeDebPackages(docs []document) error {
 	}
 	for _, arch := range linuxArchitectures(r.targets) {
 		info := nfpm.WithDefaults(&nfpm.Info{
-			Name: "gowaypoint", Arch: arch, Platform: "linux", Version: r.version, Section: "net", Priority: "optional", MTime: r.date,
-			Maintainer: "The gowaypoint project", Homepage: "https://github.com/gowaypoint/gowaypoint", License: "Apache-2.0",
+			Name: "gowaypoint", Arch: arch, Platform: "linux", Version: r.version, Section: "net",
+			Priority: "optional", MTime: r.date,
+			Maintainer: "The gowaypoint project", Homepage: "https://github.com/gowaypoint/gowaypoint",
+			License: "Apache-2.0",
 			Description: "Waypoint proxy and authorization policy tools for Istio ambient mode\n" +
 				"Run a local mesh with \"waypoint demo\", test AuthorizationPolicies with\n" +
 				"\"waypoint authz\", and check whether an Envoy waypoint can be migrated with\n" +
 				"\"waypoint preflight\".",
-			Overridables: nfpm.Overridables{Contents: append(files.Contents{r.packageFile(r.binaryPath(target{"linux", arch}), "/usr/bin/waypoint", 0o755)}, contents...)},
+			Overridables: nfpm.Overridables{
+				Contents: append(files.Contents{
+					r.packageFile(r.binaryPath(target{"linux", arch}), "/usr/bin/waypoint", 0o755),
+				}, contents...),
+			},
 		})
 		var out bytes.Buffer
 		if err := deb.Default.Package(info, &out); err != nil {
@@ -49,5 +55,8 @@ func (r *release) writeDebPackages(docs []document) error {
 }
 
 func (r *release) packageFile(source, destination string, mode os.FileMode) *files.Content {
-	return &files.Content{Source: source, Destination: destination, FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: mode, MTime: r.date}}
+	return &files.Content{
+		Source: source, Destination: destination,
+		FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: mode, MTime: r.date},
+	}
 }

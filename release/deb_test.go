@@ -27,27 +27,34 @@ func TestDebianPackage(t *testing.T) {
 					}
 				}
 				mustRun(t, dpkg, "--root="+root, "--log=/dev/null", "--force-architecture", "--install", pkg)
-				if got := mustRun(t, dpkg, "--root="+root, "--status", "gowaypoint"); !strings.Contains(got, "Status: install ok installed") || !strings.Contains(got, "Version: "+version) {
+				if got := mustRun(t, dpkg, "--root="+root, "--status",
+					"gowaypoint"); !strings.Contains(got, "Status: install ok installed") ||
+					!strings.Contains(got, "Version: "+version) {
 					t.Errorf("dpkg --status: %s", got)
 				}
 			} else {
 				mustRun(t, "dpkg-deb", "--extract", pkg, root)
 			}
 			smokeTest(t, version, commandForArch(t, filepath.Join(root, "usr/bin/waypoint"), arch)...)
-			if page := mustRun(t, "gzip", "-dc", filepath.Join(root, "usr/share/man/man1/waypoint.1.gz")); !strings.Contains(page, `.TH "WAYPOINT" "1"`) {
+			if page := mustRun(t, "gzip", "-dc", filepath.Join(root,
+				"usr/share/man/man1/waypoint.1.gz")); !strings.Contains(page, `.TH "WAYPOINT" "1"`) {
 				t.Errorf("man page %.200s", page)
 			}
 			completion := filepath.Join(root, "usr/share/bash-completion/completions/waypoint")
-			if got := mustRun(t, "bash", "-c", ". "+completion+" && complete -p waypoint"); !strings.Contains(got, "waypoint") {
+			if got := mustRun(t, "bash", "-c",
+				". "+completion+" && complete -p waypoint"); !strings.Contains(got, "waypoint") {
 				t.Errorf("bash completes: %s", got)
 			}
 			if arch == runtime.GOARCH {
 				script := "PATH=" + filepath.Join(root, "usr/bin") + ":$PATH; waypoint __complete authz ''"
-				if got := mustRun(t, "bash", "-c", script); !strings.Contains(got, "check\t") || !strings.Contains(got, "lint\t") {
+				if got := mustRun(t, "bash", "-c", script); !strings.Contains(got, "check\t") ||
+					!strings.Contains(got, "lint\t") {
 					t.Errorf("after `waypoint authz` come %s", got)
 				}
 			}
-			if text := string(readFile(t, filepath.Join(root, "usr/share/doc/gowaypoint/copyright"))); !strings.Contains(text, "Apache License") || !strings.Contains(text, "google.golang.org/grpc") {
+			if text := string(readFile(t, filepath.Join(root,
+				"usr/share/doc/gowaypoint/copyright"))); !strings.Contains(text, "Apache License") ||
+				!strings.Contains(text, "google.golang.org/grpc") {
 				t.Error("the licences are not there")
 			}
 		})

@@ -37,7 +37,9 @@ func (r *release) collectDocuments(ctx context.Context) ([]document, error) {
 	}
 	// A binary for this machine tells about itself.
 	host, pages := filepath.Join(r.workDir, "waypoint"), filepath.Join(r.workDir, "man")
-	if _, err := r.runCommand(ctx, nil, "go", "build", "-trimpath", "-tags", "grpcnotrace,man", "-ldflags", "-s -w -X github.com/gowaypoint/gowaypoint/extend/program.version="+r.version, "-o", host, "./cmd/waypoint"); err != nil {
+	if _, err := r.runCommand(ctx, nil, "go", "build", "-trimpath", "-tags", "grpcnotrace,man", "-ldflags",
+		"-s -w -X github.com/gowaypoint/gowaypoint/extend/program.version="+r.version, "-o", host,
+		"./cmd/waypoint"); err != nil {
 		return nil, err
 	}
 	if _, err := r.runCommand(ctx, nil, host, "man", pages); err != nil {
@@ -56,7 +58,8 @@ func (r *release) collectDocuments(ctx context.Context) ([]document, error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, document{"man/" + f.Name(), "", page}, document{"", "/usr/share/man/man1/" + f.Name() + ".gz", packed})
+		all = append(all, document{"man/" + f.Name(), "", page},
+			document{"", "/usr/share/man/man1/" + f.Name() + ".gz", packed})
 	}
 	for _, c := range []struct{ shell, archive, system string }{
 		{"bash", "waypoint.bash", "/usr/share/bash-completion/completions/waypoint"},
@@ -74,7 +77,9 @@ func (r *release) collectDocuments(ctx context.Context) ([]document, error) {
 	if err != nil {
 		return nil, err
 	}
-	return append(all, document{"THIRD-PARTY-LICENSES", "/usr/share/doc/gowaypoint/copyright", append(slices.Clone(all[0].data), licenses...)}), nil
+	return append(all, document{
+		"THIRD-PARTY-LICENSES", "/usr/share/doc/gowaypoint/copyright", append(slices.Clone(all[0].data), licenses...),
+	}), nil
 }
 
 // relative is a link of a page to another file of the checkout.
@@ -101,7 +106,8 @@ func (r *release) linkedModules() ([]*debug.Module, error) {
 		}
 		for _, m := range info.Deps {
 			if m.Replace != nil {
-				return nil, fmt.Errorf("module %s is replaced in go.mod; a release must use the published modules", m.Path)
+				return nil, fmt.Errorf("module %s is replaced in go.mod; a release must use the published modules",
+					m.Path)
 			}
 			all[m.Path] = m
 		}
@@ -138,7 +144,9 @@ func (r *release) licenseFiles(ctx context.Context, modules []*debug.Module) (ma
 		if err != nil {
 			return nil, err
 		}
-		found := slices.DeleteFunc(names, func(f os.DirEntry) bool { return f.IsDir() || !licenseFilePattern.MatchString(f.Name()) })
+		found := slices.DeleteFunc(names, func(f os.DirEntry) bool {
+			return f.IsDir() || !licenseFilePattern.MatchString(f.Name())
+		})
 		if len(found) == 0 {
 			return nil, fmt.Errorf("module %s has no license file", m.Path)
 		}
@@ -166,7 +174,8 @@ func (r *release) thirdPartyLicenses(ctx context.Context) ([]byte, error) {
 	var out bytes.Buffer
 	for _, m := range modules {
 		for _, f := range filesByModule[m.Path] {
-			fmt.Fprintf(&out, "\n%s\n%s %s: %s\n\n%s", strings.Repeat("=", 80), m.Path, m.Version, f.archivePath, f.data)
+			fmt.Fprintf(&out, "\n%s\n%s %s: %s\n\n%s", strings.Repeat("=", 80), m.Path, m.Version,
+				f.archivePath, f.data)
 		}
 	}
 	return out.Bytes(), nil

@@ -9,7 +9,8 @@ import (
 
 // The README of an archive leads to files that are elsewhere.
 func TestAbsolutizeLinks(t *testing.T) {
-	got := string(absolutizeLinks([]byte("[a](docs/a.md#b) [c](https://example.org/c.md) [d](#d) [e](LICENSE)"), "1.2.3"))
+	got := string(absolutizeLinks([]byte("[a](docs/a.md#b) [c](https://example.org/c.md) [d](#d) [e](LICENSE)"),
+		"1.2.3"))
 	const at = "https://github.com/gowaypoint/gowaypoint/blob/v1.2.3/"
 	if got != "[a]("+at+"docs/a.md#b) [c](https://example.org/c.md) [d](#d) [e]("+at+"LICENSE)" {
 		t.Error(got)
@@ -34,7 +35,8 @@ func TestDetectLicense(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := detectLicense([]document{{data: apache}, {data: []byte("This product has parts of others.")}}); got != "Apache-2.0" {
+	if got := detectLicense([]document{{data: apache},
+		{data: []byte("This product has parts of others.")}}); got != "Apache-2.0" {
 		t.Error(got)
 	}
 	if got := detectLicense([]document{{data: []byte("All rights reserved.")}}); got != "" {

@@ -38,7 +38,8 @@ func TestImageLoadsAndRuns(t *testing.T) {
 	archive, version := releaseArtifact(t, "gowaypoint_VERSION_image.tar")
 	skopeoCopy := func(source string, more ...string) string {
 		dir := t.TempDir()
-		mustRun(t, append(append([]string{skopeo, "copy", "--quiet", "--insecure-policy"}, more...), source, "dir:"+dir)...)
+		mustRun(t, append(append([]string{skopeo, "copy", "--quiet", "--insecure-policy"}, more...),
+			source, "dir:"+dir)...)
 		return dir
 	}
 	both := skopeoCopy("oci-archive:"+archive, "--all")
@@ -47,7 +48,8 @@ func TestImageLoadsAndRuns(t *testing.T) {
 			Platform struct{ Architecture, OS string }
 		}
 	}
-	if err := json.Unmarshal(readFile(t, filepath.Join(both, "manifest.json")), &index); err != nil || len(index.Manifests) != indexEntryCount(t) {
+	if err := json.Unmarshal(readFile(t, filepath.Join(both, "manifest.json")), &index); err != nil ||
+		len(index.Manifests) != indexEntryCount(t) {
 		t.Fatalf("index %+v, %v", index, err)
 	}
 	for _, arch := range linuxArchitectures(releasedTargets(t)) {
@@ -61,11 +63,13 @@ func TestImageLoadsAndRuns(t *testing.T) {
 				"the index":        skopeoCopy("oci-archive:"+archive, "--override-arch", arch),
 				"a docker archive": skopeoCopy("docker-archive:" + archive + ":docker.io/gowaypoint/waypoint:" + tag),
 			} {
-				if err := json.Unmarshal(readFile(t, filepath.Join(dir, "manifest.json")), &m); err != nil || len(m.Layers) != 1 {
+				if err := json.Unmarshal(readFile(t, filepath.Join(dir, "manifest.json")), &m); err != nil ||
+					len(m.Layers) != 1 {
 					t.Fatalf("%s: manifest %+v, %v", source, m, err)
 				}
 				var config struct{ Architecture string }
-				if err := json.Unmarshal(readFile(t, blobPath(dir, m.Config.Digest)), &config); err != nil || config.Architecture != arch {
+				if err := json.Unmarshal(readFile(t, blobPath(dir, m.Config.Digest)), &config); err != nil ||
+					config.Architecture != arch {
 					t.Errorf("%s: architecture %q, %v", source, config.Architecture, err)
 				}
 				root := t.TempDir()
@@ -74,7 +78,8 @@ func TestImageLoadsAndRuns(t *testing.T) {
 				checkStaticELF(t, agent, arch)
 				if arch == runtime.GOARCH && os.Getuid() == 0 {
 					runInChroot(t, root, version)
-				} else if got := mustRun(t, append(commandForArch(t, agent, arch), "version", "--short")...); got != version+"\n" {
+				} else if got := mustRun(t,
+					append(commandForArch(t, agent, arch), "version", "--short")...); got != version+"\n" {
 					t.Errorf("%s: version %q", source, got)
 				}
 			}
@@ -105,7 +110,8 @@ func TestMakeImage(t *testing.T) {
 	if out, err := runInDir(t, "..", nil, "make", "image", "ARCH="+other, "BIN="+dir); err != nil {
 		t.Fatal(out, err)
 	}
-	got := mustRun(t, skopeo, "inspect", "--override-arch", other, "oci-archive:"+filepath.Join(dir, "waypoint-image.tar"))
+	got := mustRun(t, skopeo, "inspect", "--override-arch", other,
+		"oci-archive:"+filepath.Join(dir, "waypoint-image.tar"))
 	if !strings.Contains(got, `"Architecture": "`+other+`"`) {
 		t.Errorf("skopeo inspect: %s", got)
 	}
@@ -122,13 +128,15 @@ func TestChartArtifact(t *testing.T) {
 	if err := json.Unmarshal(readFile(t, filepath.Join(dir, "manifest.json")), &m); err != nil || len(m.Layers) != 1 {
 		t.Fatalf("manifest %+v, %v", m, err)
 	}
-	if m.Config.MediaType != "application/vnd.cncf.helm.config.v1+json" || m.Layers[0].MediaType != "application/vnd.cncf.helm.chart.content.v1.tar+gzip" {
+	if m.Config.MediaType != "application/vnd.cncf.helm.config.v1+json" ||
+		m.Layers[0].MediaType != "application/vnd.cncf.helm.chart.content.v1.tar+gzip" {
 		t.Errorf("Helm does not know %+v", m)
 	}
 	if !bytes.Equal(readFile(t, packed), readFile(t, blobPath(dir, m.Layers[0].Digest))) {
 		t.Error("the artifact has another chart")
 	}
-	if chart := mustRun(t, "tar", "-xzOf", packed, "waypoint/Chart.yaml"); !strings.Contains(chart, "\nversion: "+version+"\nappVersion: "+version+"\n") {
+	if chart := mustRun(t, "tar", "-xzOf", packed,
+		"waypoint/Chart.yaml"); !strings.Contains(chart, "\nversion: "+version+"\nappVersion: "+version+"\n") {
 		t.Errorf("Chart.yaml %s", chart)
 	}
 }

@@ -38,12 +38,17 @@ func TestInstallAndImportFromGit(t *testing.T) {
 	home := t.TempDir()
 	clone := filepath.Join(home, "gowaypoint.git")
 	root := checkoutRoot(t)
-	config := "[safe]\n\tdirectory = *\n[url \"file://" + clone + "\"]\n\tinsteadOf = https://github.com/gowaypoint/gowaypoint\n"
+	config := "[safe]\n\tdirectory = *\n[url \"file://" + clone +
+		"\"]\n\tinsteadOf = https://github.com/gowaypoint/gowaypoint\n"
 	if err := os.WriteFile(filepath.Join(home, "gitconfig"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	// Our module comes from git alone, the others from where they always do. With the release's flags, what it has compiled is of use.
-	env := []string{"GIT_CONFIG_GLOBAL=" + filepath.Join(home, "gitconfig"), "GOPRIVATE=github.com/gowaypoint", "GOFLAGS=-trimpath " + os.Getenv("GOFLAGS"), "GOWORK=off", "GOBIN=" + filepath.Join(home, "bin"), "CGO_ENABLED=0"}
+	env := []string{
+		"GIT_CONFIG_GLOBAL=" + filepath.Join(home, "gitconfig"), "GOPRIVATE=github.com/gowaypoint",
+		"GOFLAGS=-trimpath " + os.Getenv("GOFLAGS"), "GOWORK=off", "GOBIN=" + filepath.Join(home, "bin"),
+		"CGO_ENABLED=0",
+	}
 	run := func(dir string, args ...string) string {
 		out, err := runInDir(t, dir, env, args...)
 		if err != nil {

@@ -62,8 +62,12 @@ func TestSBOM(t *testing.T) {
 	if err != nil || !slices.Equal(described, []spdx.ElementID{"Package-gowaypoint"}) {
 		t.Errorf("describes %v, %v", described, err)
 	}
-	for name, want := range map[string]string{"gowaypoint": version, "stdlib": "1.", "google.golang.org/grpc": "v1.", "istio.io/api": "v1."} {
-		if !slices.ContainsFunc(doc.Packages, func(p *spdx.Package) bool { return p.PackageName == name && strings.HasPrefix(p.PackageVersion, want) }) {
+	for name, want := range map[string]string{
+		"gowaypoint": version, "stdlib": "1.", "google.golang.org/grpc": "v1.", "istio.io/api": "v1.",
+	} {
+		if !slices.ContainsFunc(doc.Packages, func(p *spdx.Package) bool {
+			return p.PackageName == name && strings.HasPrefix(p.PackageVersion, want)
+		}) {
 			t.Errorf("%s is not in the list", name)
 		}
 	}

@@ -51,7 +51,9 @@ type release struct {
 type target struct{ os, arch string }
 
 // all are the platforms of a release.
-var allTargets = []target{{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "amd64"}, {"darwin", "arm64"}, {"windows", "amd64"}}
+var allTargets = []target{
+	{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "amd64"}, {"darwin", "arm64"}, {"windows", "amd64"},
+}
 
 func (t target) String() string { return t.os + "/" + t.arch }
 
@@ -92,7 +94,8 @@ func run(ctx context.Context, targets []target, root, out, version string) error
 	if r.date, err = r.sourceDateEpoch(ctx); err != nil {
 		return err
 	}
-	if err := errors.Join(os.RemoveAll(r.outDir), os.MkdirAll(r.outDir, 0o755)); err != nil { //nolint:gosec // a release is for everybody
+	if err := errors.Join(os.RemoveAll(r.outDir),
+		os.MkdirAll(r.outDir, 0o755)); err != nil { //nolint:gosec // a release is for everybody
 		return err
 	}
 	if err := r.buildBinaries(ctx); err != nil {
@@ -133,7 +136,8 @@ func (r *release) sourceDateEpoch(ctx context.Context) (time.Time, error) {
 // command runs a program in the checkout, and returns its output.
 func (r *release) runCommand(ctx context.Context, env []string, args ...string) (string, error) {
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
-	c.Dir, c.Env = r.checkoutDir, append(os.Environ(), "GOWORK=off", "CGO_ENABLED=0", "SOURCE_DATE_EPOCH="+strconv.FormatInt(r.date.Unix(), 10))
+	c.Dir, c.Env = r.checkoutDir,
+		append(os.Environ(), "GOWORK=off", "CGO_ENABLED=0", "SOURCE_DATE_EPOCH="+strconv.FormatInt(r.date.Unix(), 10))
 	c.Env = append(c.Env, env...)
 	var out bytes.Buffer
 	c.Stdout, c.Stderr = &out, os.Stderr
@@ -159,7 +163,9 @@ func (r *release) buildBinaries(ctx context.Context) error {
 		fmt.Printf("building for %s\n", t)
 		// The commit is in the binary, for `waypoint version`. Where git cannot tell it, the build fails.
 		_, err := r.runCommand(ctx, []string{"GOOS=" + t.os, "GOARCH=" + t.arch},
-			"go", "build", "-trimpath", "-tags=grpcnotrace", "-buildvcs=true", "-ldflags", "-s -w -X github.com/gowaypoint/gowaypoint/extend/program.version="+r.version, "-o", r.binaryPath(t), "./cmd/waypoint")
+			"go", "build", "-trimpath", "-tags=grpcnotrace", "-buildvcs=true", "-ldflags",
+			"-s -w -X github.com/gowaypoint/gowaypoint/extend/program.version="+r.version, "-o", r.binaryPath(t),
+			"./cmd/waypoint")
 		if err != nil {
 			return err
 		}
@@ -168,7 +174,10 @@ func (r *release) buildBinaries(ctx context.Context) error {
 }
 
 func (r *release) writeImage(ctx context.Context) error {
-	args := []string{"go", "run", "-trimpath", "./charts/image", "-tag", "gowaypoint/waypoint:" + r.version, "-out", r.artifactPath("image.tar")}
+	args := []string{
+		"go", "run", "-trimpath", "./charts/image", "-tag", "gowaypoint/waypoint:" + r.version, "-out",
+		r.artifactPath("image.tar"),
+	}
 	// Docker's older store gives the name to the last one, and amd64 is what most of its machines are.
 	for _, arch := range slices.Backward(linuxArchitectures(r.targets)) {
 		args = append(args, "-binary", r.binaryPath(target{"linux", arch}))
@@ -188,7 +197,8 @@ func linuxArchitectures(targets []target) (names []string) {
 }
 
 func (r *release) writeChart(ctx context.Context) error {
-	_, err := r.runCommand(ctx, nil, "go", "run", "-trimpath", "./charts/image", "-chart", filepath.Join(r.outDir, "waypoint-"+r.version+".tgz"),
+	_, err := r.runCommand(ctx, nil, "go", "run", "-trimpath", "./charts/image", "-chart",
+		filepath.Join(r.outDir, "waypoint-"+r.version+".tgz"),
 		"-tag", "gowaypoint/charts/waypoint:"+r.version, "-out", r.artifactPath("chart.tar"))
 	return err
 }

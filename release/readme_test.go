@@ -20,7 +20,9 @@ func TestReadmeQuickStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	screen, _, _ := strings.Cut(string(page), "## Performance")
-	for _, want := range []string{"git clone https://github.com/gowaypoint/gowaypoint && cd gowaypoint\nmake demo\n", "\nmake build "} {
+	for _, want := range []string{
+		"git clone https://github.com/gowaypoint/gowaypoint && cd gowaypoint\nmake demo\n", "\nmake build ",
+	} {
 		if !strings.Contains(screen, want) {
 			t.Fatalf("the page does not say %q", want)
 		}
@@ -36,12 +38,14 @@ func TestReadmeQuickStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = syscall.Kill(-demo.Process.Pid, syscall.SIGKILL) }() // after a failure; otherwise nobody is left
-	requests := regexp.MustCompile(`(?m)^curl (?:-X (\w+) )?(http://127\.0\.0\.1:8080\S*) +# (\d+): (.*)$`).FindAllStringSubmatch(screen, -1)
+	requests := regexp.MustCompile(
+		`(?m)^curl (?:-X (\w+) )?(http://127\.0\.0\.1:8080\S*) +# (\d+): (.*)$`).FindAllStringSubmatch(screen, -1)
 	if len(requests) != 2 {
 		t.Fatalf("the page has %d requests", len(requests))
 	}
 	for _, r := range requests {
-		if got := awaitResponse(t, r[1], r[2]); !strings.HasPrefix(got, r[3]+" ") || r[3] != "200" && !strings.Contains(got, r[4]) {
+		if got := awaitResponse(t, r[1], r[2]); !strings.HasPrefix(got, r[3]+" ") ||
+			r[3] != "200" && !strings.Contains(got, r[4]) {
 			t.Errorf("%s: %s", r[0], got)
 		}
 	}

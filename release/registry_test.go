@@ -13,7 +13,8 @@ import (
 
 // Image and chart go into a registry, here one of the test's own, with the command of docs/getting-started/kubernetes.md.
 func TestPushToRegistry(t *testing.T) {
-	skopeo, registry, dir := requireTool(t, "skopeo", "skopeo"), requireTool(t, "docker-registry", "docker-registry"), t.TempDir()
+	skopeo, registry, dir := requireTool(t, "skopeo", "skopeo"),
+		requireTool(t, "docker-registry", "docker-registry"), t.TempDir()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -53,7 +54,8 @@ func TestPushToRegistry(t *testing.T) {
 	} {
 		archive, version := releaseArtifact(t, part)
 		name := "docker://" + address + "/gowaypoint/waypoint:" + version
-		mustRun(t, skopeo, "copy", "--insecure-policy", "--dest-tls-verify=false", "--all", "oci-archive:"+archive, name)
+		mustRun(t, skopeo, "copy", "--insecure-policy", "--dest-tls-verify=false", "--all",
+			"oci-archive:"+archive, name)
 		if got := mustRun(t, skopeo, "inspect", "--tls-verify=false", "--raw", name); !strings.Contains(got, want) {
 			t.Errorf("the registry has %s", got)
 		}

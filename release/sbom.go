@@ -68,7 +68,8 @@ func stdlibPackage() *spdx.Package {
 	p := newSPDXPackage("stdlib", version, "pkg:golang/stdlib@"+version)
 	p.PackageLicenseDeclared = "BSD-3-Clause"
 	p.PackageExternalReferences = append(p.PackageExternalReferences, &spdx.PackageExternalReference{
-		Category: common.CategorySecurity, RefType: common.TypeSecurityCPE23Type, Locator: "cpe:2.3:a:golang:go:" + version + ":*:*:*:*:*:*:*",
+		Category: common.CategorySecurity, RefType: common.TypeSecurityCPE23Type,
+		Locator: "cpe:2.3:a:golang:go:" + version + ":*:*:*:*:*:*:*",
 	})
 	return p
 }
@@ -96,12 +97,19 @@ func detectLicense(files []document) string {
 
 func newSPDXPackage(name, version, purl string) *spdx.Package {
 	return &spdx.Package{
-		PackageName: name, PackageSPDXIdentifier: spdx.ElementID("Package-" + invalidIDChars.ReplaceAllString(name, "-")), PackageVersion: version,
-		PackageDownloadLocation: "NOASSERTION", PackageLicenseConcluded: "NOASSERTION", PackageLicenseDeclared: "NOASSERTION", PackageCopyrightText: "NOASSERTION",
-		PackageExternalReferences: []*spdx.PackageExternalReference{{Category: common.CategoryPackageManager, RefType: common.TypePackageManagerPURL, Locator: purl}},
+		PackageName: name, PackageSPDXIdentifier: spdx.ElementID("Package-" +
+			invalidIDChars.ReplaceAllString(name, "-")), PackageVersion: version,
+		PackageDownloadLocation: "NOASSERTION", PackageLicenseConcluded: "NOASSERTION",
+		PackageLicenseDeclared: "NOASSERTION", PackageCopyrightText: "NOASSERTION",
+		PackageExternalReferences: []*spdx.PackageExternalReference{
+			{Category: common.CategoryPackageManager, RefType: common.TypePackageManagerPURL, Locator: purl},
+		},
 	}
 }
 
 func newRelationship(from spdx.ElementID, kind string, to *spdx.Package) *spdx.Relationship {
-	return &spdx.Relationship{RefA: common.MakeDocElementID("", string(from)), Relationship: kind, RefB: common.MakeDocElementID("", string(to.PackageSPDXIdentifier))}
+	return &spdx.Relationship{
+		RefA: common.MakeDocElementID("", string(from)), Relationship: kind,
+		RefB: common.MakeDocElementID("", string(to.PackageSPDXIdentifier)),
+	}
 }

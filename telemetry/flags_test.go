@@ -8,7 +8,8 @@ func TestFlagsKeepOrder(t *testing.T) {
 	if got, want := s.String(), "UF,URX"; got != want {
 		t.Errorf("String() = %q, want %q", got, want)
 	}
-	if got, want := FlagsOf(FlagUpstreamRetryLimitExceeded, FlagUpstreamConnectionFailure).String(), "URX,UF"; got != want {
+	if got, want := FlagsOf(FlagUpstreamRetryLimitExceeded, FlagUpstreamConnectionFailure).String(),
+		"URX,UF"; got != want {
 		t.Errorf("String() = %q, want %q", got, want)
 	}
 	if got, want := string(s.AppendLong(nil)), "UpstreamConnectionFailure,UpstreamRetryLimitExceeded"; got != want {

@@ -74,8 +74,10 @@ func (r *Record) Hops(yield func(Hop) bool) {
 		pooled = t.ConnectStart
 	}
 	for _, h := range [...]Hop{
-		{"tunnel_wait", t.TunnelStart, startMoment}, {"policy", t.PolicyStart, t.PolicyEnd}, {"pool_wait", t.PoolWait, pooled},
-		{"connect", t.ConnectStart, t.ConnectEnd}, {"first_byte", t.UpstreamFirstTx, t.UpstreamFirstRx}, {"body", t.UpstreamFirstRx, t.UpstreamLastRx},
+		{"tunnel_wait", t.TunnelStart, startMoment}, {"policy", t.PolicyStart, t.PolicyEnd},
+		{"pool_wait", t.PoolWait, pooled},
+		{"connect", t.ConnectStart, t.ConnectEnd}, {"first_byte", t.UpstreamFirstTx, t.UpstreamFirstRx},
+		{"body", t.UpstreamFirstRx, t.UpstreamLastRx},
 	} {
 		if _, known := h.To.After(h.From).Get(); known && !yield(h) {
 			return

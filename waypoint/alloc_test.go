@@ -21,8 +21,9 @@ const (
 	plainBodySize = 500
 )
 
-var plainResponse = append([]byte("HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 500\r\n"+
-	"Date: Mon, 23 Nov 2026 18:00:00 GMT\r\n\r\n"), make([]byte, plainBodySize)...)
+var plainResponse = append(
+	[]byte("HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 500\r\n"+
+		"Date: Mon, 23 Nov 2026 18:00:00 GMT\r\n\r\n"), make([]byte, plainBodySize)...)
 
 // answerer answers requests and allocates nothing in doing so.
 func servePlainResponses(c net.Conn) {
@@ -92,9 +93,11 @@ func TestAllocationsPerRequest(t *testing.T) {
 	}{{1, 2 + 1}, {50, 2}} { // how large the batches are is the machine's business
 		proxied := allocsPerRequest(t, m.newClient("sleep"), httpVIP, row.tunnels)
 		direct := allocsPerRequest(t, m.newDirectClient(podV1), podV1+":5000", row.tunnels)
-		t.Logf("%d tunnels: %.2f allocations for a request through the waypoint, %.2f beside it", row.tunnels, proxied, direct)
+		t.Logf("%d tunnels: %.2f allocations for a request through the waypoint, %.2f beside it", row.tunnels,
+			proxied, direct)
 		if proxied-direct > row.limit {
-			t.Errorf("%d tunnels: the waypoint allocates %.2f times for each request, and may %.1f times", row.tunnels, proxied-direct, row.limit)
+			t.Errorf("%d tunnels: the waypoint allocates %.2f times for each request, and may %.1f times", row.tunnels,
+				proxied-direct, row.limit)
 		}
 	}
 }

@@ -40,7 +40,9 @@ func TestDestinationLabelsFromBaggage(t *testing.T) {
 		m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
 		m.setEndpoints(httpCluster, podV1+":5000")
 		m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-		for _, c := range []*http.Client{m.newClient("sleep").http1Client(httpVIP), m.newClient("sleep").http2Client(httpVIP)} {
+		for _, c := range []*http.Client{
+			m.newClient("sleep").http1Client(httpVIP), m.newClient("sleep").http2Client(httpVIP),
+		} {
 			for range 2 {
 				if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
 					t.Fatal(s)
@@ -50,7 +52,8 @@ func TestDestinationLabelsFromBaggage(t *testing.T) {
 		var b bytes.Buffer
 		testutil.Eventually(t, "four requests that are counted, which is after their answers", func() error {
 			b.Reset()
-			if err := m.server.Registry().WriteProxy(&b); err != nil || strings.Contains(b.String(), `mutual_tls"} 4`+"\n") {
+			if err := m.server.Registry().WriteProxy(&b); err != nil ||
+				strings.Contains(b.String(), `mutual_tls"} 4`+"\n") {
 				return err
 			}
 			return errors.New("they are not there")

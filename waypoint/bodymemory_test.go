@@ -49,7 +49,8 @@ func bufferingCases(t *testing.T) []bufferingCase {
 	plugin := func(m *testMesh) { m.prependFilter("wasm", wasmFilter("hold", moduleFile("wat/hold-body.wasm"))) }
 	processor := func(mode, fields string) func(*testMesh) {
 		return func(m *testMesh) {
-			m.addProcessor(`"processing_mode": {"request_header_mode": "SKIP", "response_header_mode": "SKIP", ` + mode + `}` + fields)
+			m.addProcessor(`"processing_mode": {"request_header_mode": "SKIP", "response_header_mode": "SKIP", ` +
+				mode + `}` + fields)
 		}
 	}
 	middleware := func(handle func(http.Handler, http.ResponseWriter, *http.Request)) func(*testMesh) {
@@ -87,11 +88,15 @@ func bufferingCases(t *testing.T) []bufferingCase {
 		{name: "Wasm request", configure: plugin},
 		{name: "Wasm response", configure: plugin, buffersResponse: true},
 		{name: "ext_proc request", configure: processor(`"request_body_mode": "BUFFERED"`, "")},
-		{name: "ext_proc response", configure: processor(`"response_body_mode": "BUFFERED"`, ""), buffersResponse: true},
+		{
+			name: "ext_proc response", configure: processor(`"response_body_mode": "BUFFERED"`, ""),
+			buffersResponse: true,
+		},
 		{name: "ext_proc streamed", bestEffort: true,
 			configure: processor(`"request_body_mode": "STREAMED"`, `, "failure_mode_allow": true`)},
 		{name: "ext_proc observing", bestEffort: true,
-			configure: processor(`"request_body_mode": "STREAMED"`, `, "observability_mode": true, "deferred_close_timeout": "0.1s"`)},
+			configure: processor(`"request_body_mode": "STREAMED"`,
+				`, "observability_mode": true, "deferred_close_timeout": "0.1s"`)},
 		{name: "transcoder request", configure: transcoder(false)},
 		{name: "transcoder response", configure: transcoder(false), buffersResponse: true},
 		{name: "transcoder request stream", configure: transcoder(true)},
@@ -100,9 +105,10 @@ func bufferingCases(t *testing.T) []bufferingCase {
 			_, _ = io.ReadAll(r.Body) // Ignoring the error must not let the request through.
 			next.ServeHTTP(w, r)
 		})},
-		{name: "Go response", buffersResponse: true, configure: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-			http.TimeoutHandler(next, time.Hour, "").ServeHTTP(w, r)
-		})},
+		{name: "Go response", buffersResponse: true,
+			configure: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				http.TimeoutHandler(next, time.Hour, "").ServeHTTP(w, r)
+			})},
 		{name: "retries", bestEffort: true, configure: func(m *testMesh) {
 			m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
 				for _, host := range h.GetRouteConfig().GetVirtualHosts() {
@@ -171,7 +177,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 			}
 			for _, conn := range conns {
 				running.Go(func() {
-					const head = "POST /hello.Shop/Put HTTP/1.1\r\nhost: helloworld\r\ncontent-type: application/json\r\n"
+					const head = "POST /hello.Shop/Put HTTP/1.1\r\nhost: helloworld\r\ncontent-type: " +
+						"application/json\r\n"
 					if holder.buffersResponse {
 						fmt.Fprint(conn, head+"content-length: 0\r\n\r\n")
 						return
@@ -187,7 +194,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 					}
 					defer func() { _ = resp.Body.Close() }()
 					// A response that has begun can only be reset.
-					if _, err := io.Copy(io.Discard, resp.Body); resp.StatusCode == http.StatusServiceUnavailable || resp.StatusCode == http.StatusOK && err != nil {
+					if _, err := io.Copy(io.Discard, resp.Body); resp.StatusCode == http.StatusServiceUnavailable ||
+						resp.StatusCode == http.StatusOK && err != nil {
 						failed.Add(1)
 					} else {
 						t.Errorf("got status %d, want 503 or no response", resp.StatusCode)
@@ -197,7 +205,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 			var peak int64
 			testutil.Eventually(t, "the peers to stall", func() error {
 				done := sent.Load() == clients && m.server.BufferBudget().Queued() == 0
-				if peak = max(peak, liveHeapAndStacks()-before); !done || !holder.bestEffort && failed.Load() < clients/2 {
+				if peak = max(peak, liveHeapAndStacks()-before); !done ||
+					!holder.bestEffort && failed.Load() < clients/2 {
 					return fmt.Errorf("%d bodies were sent and %d failed", sent.Load(), failed.Load())
 				}
 				return nil
@@ -222,7 +231,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 					return fmt.Errorf("%d requests are active, and %d bytes are queued", active, queued)
 				}
 				return checkNoGoroutinesIn(
-					"waypoint/exchange.", "filters/extproc.", "filters/lua.", "filters/wasm.(*pluginBody)", "extension.(*call)")
+					"waypoint/exchange.", "filters/extproc.", "filters/lua.", "filters/wasm.(*pluginBody)",
+					"extension.(*call)")
 			})
 		})
 	}

@@ -87,7 +87,8 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 			body := strings.Repeat("b", rand.IntN(3)*rand.IntN(3000))
 			req, _ := http.NewRequest(http.MethodGet, "http://helloworld:5000/hello", strings.NewReader(body))
 			if body != "" && rand.IntN(2) == 0 {
-				req.Body = io.NopCloser(io.MultiReader(strings.NewReader(body[:len(body)/2]), strings.NewReader(body[len(body)/2:])))
+				req.Body = io.NopCloser(io.MultiReader(strings.NewReader(body[:len(body)/2]),
+					strings.NewReader(body[len(body)/2:])))
 				req.ContentLength = -1
 			}
 			req.Header.Set("X-Id", id)
@@ -148,11 +149,16 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 			}
 			switch rand.IntN(3) {
 			case 0:
-				fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nX-Mode: upgrade\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+				fmt.Fprint(conn,
+					"GET /hello HTTP/1.1\r\nHost: a\r\nX-Mode: upgrade\r\nConnection: Upgrade\r\nUpgrade: "+
+						"websocket\r\n\r\n")
 			case 1:
-				fmt.Fprint(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nX-Mode: early\r\nExpect: 100-continue\r\nContent-Length: 70000\r\n\r\n")
+				fmt.Fprint(conn,
+					"POST /hello HTTP/1.1\r\nHost: a\r\nX-Mode: early\r\nExpect: 100-continue\r\nContent-Length: "+
+						"70000\r\n\r\n")
 			case 2:
-				fmt.Fprint(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nX-Mode: late\r\nTransfer-Encoding: chunked\r\n\r\n")
+				fmt.Fprint(conn,
+					"POST /hello HTTP/1.1\r\nHost: a\r\nX-Mode: late\r\nTransfer-Encoding: chunked\r\n\r\n")
 				for range rand.IntN(20) {
 					fmt.Fprintf(conn, "1\r\nx\r\n")
 				}
@@ -206,7 +212,8 @@ func (m *testMesh) checkIdle() error {
 	if err := m.server.Registry().WriteProxy(&b); err != nil {
 		return err
 	}
-	for _, name := range []string{"requests_active", "hbone_streams_active", "hbone_connections_active", "window_grown_bytes", "window_queued_bytes",
+	for _, name := range []string{"requests_active", "hbone_streams_active", "hbone_connections_active",
+		"window_grown_bytes", "window_queued_bytes",
 		"upstream_requests_active", "upstream_requests_waiting", "upstream_retries_active"} {
 		_, rest, found := strings.Cut(b.String(), "\nwaypoint_"+name+" ")
 		if value, _, _ := strings.Cut(rest, "\n"); !found || value != "0" {

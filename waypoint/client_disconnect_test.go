@@ -48,7 +48,8 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 			case "/hello/upgrade":
 				conn, _, err := http.NewResponseController(w).Hijack()
 				if err == nil {
-					_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
+					_, _ = io.WriteString(conn,
+						"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
 					_, _ = io.Copy(conn, conn)
 					_ = conn.Close()
 				}
@@ -92,7 +93,10 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 		{when: "in HTTP/2's preface", bytes: preface[:10]},
 		{when: "after HTTP/2's preface", bytes: preface},
 		{when: "in HTTP/2's SETTINGS", bytes: preface + "\x00\x00\x06\x04"},
-		{when: "after HTTP/2's SETTINGS", bytes: preface + "\x00\x00\x00\x04\x00\x00\x00\x00\x00", response: "\x00\x00\x00\x04\x01"},
+		{
+			when: "after HTTP/2's SETTINGS", bytes: preface + "\x00\x00\x00\x04\x00\x00\x00\x00\x00",
+			response: "\x00\x00\x00\x04\x01",
+		},
 		{when: "after some bytes", bytes: "bytes", response: ""},
 	} {
 		for _, to := range []string{httpVIP, grpcVIP, sniffedVIP, tcpVIP} {

@@ -27,7 +27,9 @@ func TestConfigErrorsAreLoggedOnce(t *testing.T) {
 		h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, path, "%NO_SUCH%\n")}
 		none, err := anypb.New(&authzv3.ExtAuthz{TransportApiVersion: corev3.ApiVersion_V3})
 		testutil.NoError(t, err)
-		h.HttpFilters = slices.Insert(h.HttpFilters, 0, &hcmv3.HttpFilter{Name: "authz", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: none}})
+		h.HttpFilters = slices.Insert(h.HttpFilters, 0, &hcmv3.HttpFilter{
+			Name: "authz", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: none},
+		})
 	}))
 	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))

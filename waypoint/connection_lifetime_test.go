@@ -58,7 +58,8 @@ func (n *fakeZtunnel) openTunnel() (net.Conn, error) {
 
 func (n *fakeZtunnel) httpClient() *http.Client {
 	return &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
-		DialContext: func(context.Context, string, string) (net.Conn, error) { return n.openTunnel() }, DisableKeepAlives: true,
+		DialContext:       func(context.Context, string, string) (net.Conn, error) { return n.openTunnel() },
+		DisableKeepAlives: true,
 	}}
 }
 
@@ -109,7 +110,8 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 								return err
 							}
 							body, err := io.ReadAll(resp.Body)
-							if err := errors.Join(err, resp.Body.Close()); err != nil || resp.StatusCode != http.StatusOK || string(body) != "done" {
+							if err := errors.Join(err, resp.Body.Close()); err != nil ||
+								resp.StatusCode != http.StatusOK || string(body) != "done" {
 								return fmt.Errorf("%d %q %w", resp.StatusCode, body, err)
 							}
 						}
@@ -170,7 +172,9 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 	m.editListener("connect_terminate", options(func(o *corev3.HttpProtocolOptions) {
 		o.MaxRequestsPerConnection = wrapperspb.UInt32(5)
 	}))
-	m.editMainListener(options(func(o *corev3.HttpProtocolOptions) { o.MaxRequestsPerConnection = wrapperspb.UInt32(3) }))
+	m.editMainListener(options(func(o *corev3.HttpProtocolOptions) {
+		o.MaxRequestsPerConnection = wrapperspb.UInt32(3)
+	}))
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 
 	get := func(c *http.Client) (closed bool, err error) {

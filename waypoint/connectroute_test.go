@@ -22,8 +22,12 @@ func TestConnectRouteMatchesClientCertificate(t *testing.T) {
 	directResponse := func(certificate bool, status uint32) *routev3.Route {
 		return &routev3.Route{
 			Match: &routev3.RouteMatch{
-				PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{}},
-				TlsContext:    &routev3.RouteMatch_TlsContextMatchOptions{Presented: wrapperspb.Bool(certificate), Validated: wrapperspb.Bool(certificate)},
+				PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{
+					ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{},
+				},
+				TlsContext: &routev3.RouteMatch_TlsContextMatchOptions{
+					Presented: wrapperspb.Bool(certificate), Validated: wrapperspb.Bool(certificate),
+				},
 			},
 			Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: status}},
 		}

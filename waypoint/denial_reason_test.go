@@ -33,7 +33,9 @@ func fileAccessLog(t *testing.T, path, format string) *accesslogv3.AccessLog {
 		LogFormat: &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
 			TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: format}}}}}})
 	testutil.NoError(t, err)
-	return &accesslogv3.AccessLog{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file}}
+	return &accesslogv3.AccessLog{
+		Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file},
+	}
 }
 
 // editTCP changes the tcp_proxy filters.
@@ -92,12 +94,19 @@ func (s *syncBuffer) String() string {
 func TestDenialReportsPolicyAndReason(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	stock, custom, timed, sessions := filepath.Join(dir, "stock"), filepath.Join(dir, "asked"), filepath.Join(dir, "timed"), filepath.Join(dir, "tcp")
-	const times = "%COMMON_DURATION(TUNNEL_BEG:DS_RX_BEG:ns)% %COMMON_DURATION(POLICY_BEG:POLICY_END:ns)% %COMMON_DURATION(POOL_BEG:POOL_END:ns)% " +
-		"%COMMON_DURATION(US_CX_BEG:US_CX_END:ns)% %COMMON_DURATION(US_TX_BEG:US_RX_BEG:ns)% %COMMON_DURATION(US_RX_BEG:US_RX_END:ns)%\n"
-	const format = "%DYNAMIC_METADATA(authz:policy)% %DYNAMIC_METADATA(authz:rule)% %CEL(metadata.filter_metadata['authz'].result)%: %DYNAMIC_METADATA(authz:reason)%\n"
+	stock, custom, timed, sessions := filepath.Join(dir, "stock"), filepath.Join(dir, "asked"),
+		filepath.Join(dir, "timed"), filepath.Join(dir, "tcp")
+	const times = "%COMMON_DURATION(TUNNEL_BEG:DS_RX_BEG:ns)% %COMMON_DURATION(POLICY_BEG:POLICY_END:ns)% " +
+		"%COMMON_DURATION(POOL_BEG:POOL_END:ns)% " +
+		"%COMMON_DURATION(US_CX_BEG:US_CX_END:ns)% %COMMON_DURATION(US_TX_BEG:US_RX_BEG:ns)% " +
+		"%COMMON_DURATION(US_RX_BEG:US_RX_END:ns)%\n"
+	const format = "%DYNAMIC_METADATA(authz:policy)% %DYNAMIC_METADATA(authz:rule)% " +
+		"%CEL(metadata.filter_metadata['authz'].result)%: %DYNAMIC_METADATA(authz:reason)%\n"
 	m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
-		h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, stock, istioAccessLogFormat), fileAccessLog(t, custom, format), fileAccessLog(t, timed, times)}
+		h.AccessLog = []*accesslogv3.AccessLog{
+			fileAccessLog(t, stock, istioAccessLogFormat), fileAccessLog(t, custom, format),
+			fileAccessLog(t, timed, times),
+		}
 	}), editTCPProxy(func(p *tcpv3.TcpProxy) {
 		p.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, sessions, "%CONNECTION_TERMINATION_DETAILS% "+format)}
 	}))
@@ -127,7 +136,8 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 	if got := waitForLines(t, custom, 2); strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("got\n%s", strings.Join(got, "\n"))
 	}
-	if got := waitForLines(t, stock, 2)[1]; !strings.Contains(got, `" 403 - rbac_access_denied_matched_policy[none] - "-" 0 19 `) || strings.Contains(got, "ALLOW") {
+	if got := waitForLines(t, stock, 2)[1]; !strings.Contains(got,
+		`" 403 - rbac_access_denied_matched_policy[none] - "-" 0 19 `) || strings.Contains(got, "ALLOW") {
 		t.Errorf("the line in Istio's format is %s", got)
 	}
 	for i, want := range []string{`^\d+ \d+ \d+ \d+ \d+ \d+$`, `^- \d+ - - - -$`} { // the second request is on the same tunnel, and goes nowhere
@@ -182,7 +192,8 @@ func TestDenialReasonAppendedToAccessLog(t *testing.T) {
 	}
 	got := waitForLines(t, path, 2)
 	if !strings.HasSuffix(got[0], ` default.hello.0 "-"`) ||
-		!strings.HasSuffix(got[1], ` "no ALLOW policy matched: closest rule is default/allow-get rules[0]: method is \"POST\", expected \"GET\""`) {
+		!strings.HasSuffix(got[1],
+			` "no ALLOW policy matched: closest rule is default/allow-get rules[0]: method is \"POST\", expected \"GET\""`) {
 		t.Errorf("got\n%s", strings.Join(got, "\n"))
 	}
 }

@@ -98,31 +98,71 @@ func (s featureList) hasKind(kind featureKind) bool {
 }
 
 var serviceFeatures = []configFeature{
-	{"DENY /a", featureSupported, httpFilterEdit(denyFilter(&rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{
-		Rule: &matcherv3.PathMatcher_Path{Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "/a"}}}}}})), nil, effectOther},
-	{"DENY POST", featureSupported, httpFilterEdit(denyFilter(headerEqualsPermission(":method", "POST"))), nil, effectOther},
-	{"DENY who=one", featureSupported, httpFilterEdit(denyFilter(headerEqualsPermission("x-who", "one"))), nil, effectOther},
-	{"DENY who=two", featureSupported, httpFilterEdit(denyFilter(headerEqualsPermission("x-who", "two"))), nil, effectOther},
+	{"DENY /a", featureSupported,
+		httpFilterEdit(denyFilter(&rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{
+			Rule: &matcherv3.PathMatcher_Path{
+				Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "/a"}},
+			}}}})), nil, effectOther},
+	{
+		"DENY POST", featureSupported, httpFilterEdit(denyFilter(headerEqualsPermission(":method", "POST"))),
+		nil, effectOther,
+	},
+	{
+		"DENY who=one", featureSupported, httpFilterEdit(denyFilter(headerEqualsPermission("x-who", "one"))),
+		nil, effectOther,
+	},
+	{
+		"DENY who=two", featureSupported, httpFilterEdit(denyFilter(headerEqualsPermission("x-who", "two"))),
+		nil, effectOther,
+	},
 	{"who=one", featureSupported, httpFilterEdit(setWhoHeaderFilter("one")), nil, effectRewrite},
 	{"who=two", featureSupported, httpFilterEdit(setWhoHeaderFilter("two")), nil, effectRewrite},
 	{"ext_authz", featureSupported, httpFilterEdit(extAuthzFilter()), nil, effectGuard},
 	{"first counter", featureSupported, httpFilterEdit(countingFilter("first counter")), nil, effectGuard},
 	{"second counter", featureSupported, httpFilterEdit(countingFilter("second counter")), nil, effectGuard},
-	{"merge slashes", featureSupported, func(h *hcmv3.HttpConnectionManager) { h.MergeSlashes = !h.MergeSlashes }, nil, effectOther},
+	{
+		"merge slashes", featureSupported, func(h *hcmv3.HttpConnectionManager) { h.MergeSlashes = !h.MergeSlashes },
+		nil, effectOther,
+	},
 	{"403 for /b", featureSupported, routeEdit("/b", directResponseRoute(403)), nil, effectOther},
-	{"redirect of /a", featureSupported, routeEdit("/a", &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{HostRedirect: "other"}}}), nil, effectOther},
+	{
+		"redirect of /a", featureSupported, routeEdit("/a",
+			&routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{HostRedirect: "other"}}}),
+		nil, effectOther,
+	},
 	{"403 for all", featureSupported, routeEdit("/", directResponseRoute(403)), nil, effectOther},
-	{"DENY of all connections", featureSupported, nil, networkFilterFactory(&netrbacv3.RBAC{StatPrefix: "x", Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: matchAllPolicies()}}), effectOther},
+	{
+		"DENY of all connections", featureSupported, nil, networkFilterFactory(&netrbacv3.RBAC{
+			StatPrefix: "x", Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: matchAllPolicies()},
+		}), effectOther,
+	},
 
-	{"a transcoder", featureUnsupported, httpFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder")), nil, effectOther},
-	{"an external processor", featureUnsupported, httpFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")), nil, effectOther},
+	{
+		"a transcoder", featureUnsupported, httpFilterEdit(emptyTypedStruct(
+			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder")), nil, effectOther,
+	},
+	{
+		"an external processor", featureUnsupported, httpFilterEdit(
+			emptyTypedStruct("envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")), nil, effectOther,
+	},
 	{"an unknown filter", featureUnsupported, httpFilterEdit(emptyTypedStruct("example.com.Filter")), nil, effectOther},
-	{"OAuth", featureUnsupported, httpFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.oauth2.v3.OAuth2")), nil, effectOther},
-	{"an unknown network filter", featureUnsupported, nil, networkFilterFactory(emptyTypedStruct("example.com.NetworkFilter")), effectOther},
+	{
+		"OAuth", featureUnsupported, httpFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.oauth2.v3.OAuth2")),
+		nil, effectOther,
+	},
+	{
+		"an unknown network filter", featureUnsupported, nil,
+		networkFilterFactory(emptyTypedStruct("example.com.NetworkFilter")), effectOther,
+	},
 	{"another authority", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
 		h.PathNormalizationOptions = &hcmv3.HttpConnectionManager_PathNormalizationOptions{}
 	}, nil, effectOther},
-	{"an unknown action for /odd", featureUnsupported, routeEdit("/odd", &routev3.Route{Action: &routev3.Route_NonForwardingAction{NonForwardingAction: &routev3.NonForwardingAction{}}}), nil, effectRouteOnly},
+	{
+		"an unknown action for /odd", featureUnsupported, routeEdit("/odd",
+			&routev3.Route{
+				Action: &routev3.Route_NonForwardingAction{NonForwardingAction: &routev3.NonForwardingAction{}},
+			}), nil, effectRouteOnly,
+	},
 	{"a subset for /b", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(firstHostRoutes(h)[len(firstHostRoutes(h))-1])
 		if r.GetRoute() != nil {
@@ -132,14 +172,24 @@ var serviceFeatures = []configFeature{
 	}, nil, effectRouteOnly},
 
 	{"gRPC statistics", featureIgnored, httpFilterEdit(&grpcstatsv3.FilterConfig{}), nil, effectOther},
-	{"peer metadata", featureIgnored, httpFilterEdit(emptyTypedStruct("io.istio.http.peer_metadata.Config")), nil, effectOther},
+	{
+		"peer metadata", featureIgnored, httpFilterEdit(emptyTypedStruct("io.istio.http.peer_metadata.Config")),
+		nil, effectOther,
+	},
 	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectOther},
-	{"delayed close", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.DelayedCloseTimeout = durationpb.New(0) }, nil, effectOther},
-	{"metadata exchange", featureIgnored, nil, networkFilterFactory(emptyTypedStruct("envoy.tcp.metadataexchange.config.MetadataExchange")), effectOther},
+	{
+		"delayed close", featureIgnored,
+		func(h *hcmv3.HttpConnectionManager) { h.DelayedCloseTimeout = durationpb.New(0) }, nil, effectOther,
+	},
+	{
+		"metadata exchange", featureIgnored, nil,
+		networkFilterFactory(emptyTypedStruct("envoy.tcp.metadataexchange.config.MetadataExchange")), effectOther,
+	},
 
 	{"a route by a regular expression that is none", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
-		prependRoute(h, &routev3.Route{Name: "mistake", Match: invalidRegexMatch, Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: httpCluster}}}})
+		prependRoute(h, &routev3.Route{Name: "mistake", Match: invalidRegexMatch,
+			Action: &routev3.Route_Route{Route: &routev3.RouteAction{
+				ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: httpCluster}}}})
 	}, nil, effectOther},
 	{"such an expression in the first route", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(firstHostRoutes(h)[0])
@@ -150,15 +200,19 @@ var serviceFeatures = []configFeature{
 
 // ofConnect are parts of the port that all come in at.
 var connectFeatures = []configFeature{
-	{"DENY of tunnels to 10.97.0.1…", featureSupported, httpFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
-		MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "10.97.0.1"}}))), nil, effectOther},
-	{"DENY of tunnels to port 9000", featureSupported, httpFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
-		MatchPattern: &matcherv3.StringMatcher_Suffix{Suffix: ":9000"}}))), nil, effectOther},
+	{"DENY of tunnels to 10.97.0.1…", featureSupported,
+		httpFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
+			MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "10.97.0.1"}}))), nil, effectOther},
+	{"DENY of tunnels to port 9000", featureSupported,
+		httpFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
+			MatchPattern: &matcherv3.StringMatcher_Suffix{Suffix: ":9000"}}))), nil, effectOther},
 	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectOther},
 	{"an unknown filter", featureUnsupported, httpFilterEdit(emptyTypedStruct("example.com.Filter")), nil, effectOther},
 }
 
-var invalidRegexMatch = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "/(("}}}
+var invalidRegexMatch = &routev3.RouteMatch{
+	PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "/(("}},
+}
 
 func prefixMatch(p string) *routev3.RouteMatch {
 	return &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: p}}
@@ -181,7 +235,9 @@ func routeEdit(path string, r *routev3.Route) func(*hcmv3.HttpConnectionManager)
 }
 
 func directResponseRoute(status uint32) *routev3.Route {
-	return &routev3.Route{Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: status}}}
+	return &routev3.Route{
+		Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: status}},
+	}
 }
 
 // packed panics: what is packed is known.
@@ -195,14 +251,19 @@ func mustPackAny(m proto.Message) *anypb.Any {
 
 func httpFilterEdit(config proto.Message) func(*hcmv3.HttpConnectionManager) {
 	return func(h *hcmv3.HttpConnectionManager) {
-		f := &hcmv3.HttpFilter{Name: string(config.ProtoReflect().Descriptor().Name()), ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: mustPackAny(config)}}
+		f := &hcmv3.HttpFilter{
+			Name:       string(config.ProtoReflect().Descriptor().Name()),
+			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: mustPackAny(config)},
+		}
 		h.HttpFilters = append([]*hcmv3.HttpFilter{f}, h.HttpFilters...)
 	}
 }
 
 func networkFilterFactory(config proto.Message) func() *listenerv3.Filter {
 	return func() *listenerv3.Filter {
-		return &listenerv3.Filter{Name: "network", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: mustPackAny(config)}}
+		return &listenerv3.Filter{
+			Name: "network", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: mustPackAny(config)},
+		}
 	}
 }
 
@@ -213,7 +274,8 @@ func emptyTypedStruct(name string) proto.Message {
 
 func matchAllPolicies() map[string]*rbacv3.Policy {
 	return map[string]*rbacv3.Policy{"p": {
-		Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}},
+		Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+		Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}},
 	}}
 }
 
@@ -234,9 +296,12 @@ func headerPermission(name string, value *matcherv3.StringMatcher) *rbacv3.Permi
 
 // writes is a filter that sets x-who.
 func setWhoHeaderFilter(who string) proto.Message {
-	return &mutationv3.HeaderMutation{Mutations: &mutationv3.Mutations{RequestMutations: []*mutationrulesv3.HeaderMutation{{
-		Action: &mutationrulesv3.HeaderMutation_Append{Append: &corev3.HeaderValueOption{
-			Header: &corev3.HeaderValue{Key: "x-who", Value: who}, AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD}}}}}}
+	return &mutationv3.HeaderMutation{
+		Mutations: &mutationv3.Mutations{RequestMutations: []*mutationrulesv3.HeaderMutation{{
+			Action: &mutationrulesv3.HeaderMutation_Append{Append: &corev3.HeaderValueOption{
+				Header:       &corev3.HeaderValue{Key: "x-who", Value: who},
+				AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD}}}}},
+	}
 }
 
 // counter is a Go filter that counts its calls under the given name.
@@ -244,10 +309,12 @@ func countingFilter(name string) proto.Message {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
 		Name: "count", Configuration: mustPackAny(wrapperspb.String(`{"Part": "` + name + `"}`)),
 		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Code: &corev3.AsyncDataSource{
-			Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{Sha256: "nil", HttpUri: &corev3.HttpUri{
-				Uri: "oci://gowaypoint.invalid/count", Timeout: durationpb.New(time.Minute),
-				HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
-			}}},
+			Specifier: &corev3.AsyncDataSource_Remote{
+				Remote: &corev3.RemoteDataSource{Sha256: "nil", HttpUri: &corev3.HttpUri{
+					Uri: "oci://gowaypoint.invalid/count", Timeout: durationpb.New(time.Minute),
+					HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
+				}},
+			},
 		}}},
 	}}
 }

@@ -37,14 +37,15 @@ func (m *testMesh) countCalls() *callCounts {
 	m.serveAuthorizer(func(_ context.Context, r *authv3.AttributeContext_HttpRequest) {
 		c.add(r.GetHeaders()["x-id"], "ext_authz")
 	})
-	m.extensions = append(m.extensions, extend.Middleware("count", func(config struct{ Part string }) func(http.Handler) http.Handler {
-		return func(next http.Handler) http.Handler {
-			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				c.add(r.Header.Get("X-Id"), config.Part)
-				next.ServeHTTP(w, r)
-			})
-		}
-	}))
+	m.extensions = append(m.extensions,
+		extend.Middleware("count", func(config struct{ Part string }) func(http.Handler) http.Handler {
+			return func(next http.Handler) http.Handler {
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					c.add(r.Header.Get("X-Id"), config.Part)
+					next.ServeHTTP(w, r)
+				})
+			}
+		}))
 	return c
 }
 
@@ -78,14 +79,16 @@ const (
 // waypoint that starts with the new configuration does with the same request.
 func (x *pushSimulation) expectedOutcome(kind string, s *simulatedService, fresh admissionResult) sessionOutcome {
 	isHTTP := kind != "TCP"
-	before, now := s.prevFeatures.namesWithEffect(effectGuard, effectRewrite), s.features.namesWithEffect(effectGuard, effectRewrite)
+	before, now := s.prevFeatures.namesWithEffect(effectGuard, effectRewrite),
+		s.features.namesWithEffect(effectGuard, effectRewrite)
 	sameStages := !isHTTP || slices.Equal(before, now)
 	newGuard := isHTTP && slices.ContainsFunc(s.features.namesWithEffect(effectGuard), func(name string) bool {
 		return !slices.Contains(before, name)
 	})
-	failsClosed := x.connectConfig.hasKind(featureUnsupported) || slices.ContainsFunc(s.features, func(p *configFeature) bool {
-		return p.kind == featureUnsupported && p.effect != effectRouteOnly && (isHTTP || p.newNetworkFilter != nil)
-	})
+	failsClosed := x.connectConfig.hasKind(featureUnsupported) ||
+		slices.ContainsFunc(s.features, func(p *configFeature) bool {
+			return p.kind == featureUnsupported && p.effect != effectRouteOnly && (isHTTP || p.newNetworkFilter != nil)
+		})
 	switch {
 	case fresh == sessionAdmitted && !x.shortDrainTime:
 		return outcomeContinue
@@ -130,14 +133,16 @@ func (x *pushSimulation) checkSessions(t *testing.T, service int, c *hboneClient
 			}
 			// Keep a session for the next push only if this one has not affected it.
 			unaffected := want == outcomeContinue && fresh == sessionAdmitted && kind != kindAwaitingResponse &&
-				slices.Equal(s.prevFeatures.namesWithEffect(effectGuard, effectRewrite), s.features.namesWithEffect(effectGuard, effectRewrite))
+				slices.Equal(s.prevFeatures.namesWithEffect(effectGuard, effectRewrite),
+					s.features.namesWithEffect(effectGuard, effectRewrite))
 			if unaffected {
 				continue
 			}
 			old.closeIfOpen()
 		}
 		got := s.openSession(kind, long[kind], service)
-		if (got == sessionAdmitted) != (fresh == sessionAdmitted) && (!s.features.hasKind(featureInvalid) || got == sessionAdmitted) {
+		if (got == sessionAdmitted) != (fresh == sessionAdmitted) &&
+			(!s.features.hasKind(featureInvalid) || got == sessionAdmitted) {
 			t.Errorf("service %d, new %s: %s, but a fresh waypoint: %s\nnow %v", service, kind, got, fresh, s.features)
 		}
 	}

@@ -48,9 +48,10 @@ var sessionOpeners = map[string]func(c *hboneClient, service int) (*echoSession,
 	"WebSocket to /":  http1SessionOpener("GET /", webSocketHeaders, http.StatusSwitchingProtocols),
 	"WebSocket to /a": http1SessionOpener("GET /a", webSocketHeaders, http.StatusSwitchingProtocols),
 	// The upstream's "100 Continue" shows that it has the request.
-	kindAwaitingResponse: http1SessionOpener("POST /b/x", "X-Await: yes\r\nExpect: 100-continue\r\nContent-Length: 5\r\n", http.StatusContinue),
-	"stream to /":        http2StreamOpener("/"),
-	"stream to /odd":     http2StreamOpener("/odd"),
+	kindAwaitingResponse: http1SessionOpener("POST /b/x",
+		"X-Await: yes\r\nExpect: 100-continue\r\nContent-Length: 5\r\n", http.StatusContinue),
+	"stream to /":    http2StreamOpener("/"),
+	"stream to /odd": http2StreamOpener("/odd"),
 }
 
 const webSocketHeaders = "Connection: Upgrade\r\nUpgrade: websocket\r\n"

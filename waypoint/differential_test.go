@@ -55,7 +55,9 @@ func TestPushMatchesFreshProxy(t *testing.T) {
 	total := map[string]int{}
 	for seed := from; seed < from+max(1, n/(pushesPerSeed*servicesPerSeed)); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			x := &pushSimulation{t: t, rng: rand.New(rand.NewPCG(uint64(seed), 24)), caseCounts: total, shortDrainTime: seed%2 == 1}
+			x := &pushSimulation{
+				t: t, rng: rand.New(rand.NewPCG(uint64(seed), 24)), caseCounts: total, shortDrainTime: seed%2 == 1,
+			}
 			x.run()
 		})
 	}
@@ -106,7 +108,9 @@ func (x *pushSimulation) run() {
 		long[kind] = m.newClient("sleep")
 	}
 	for i, s := range x.services {
-		s.httpClients = map[string]*http.Client{"HTTP/1.1": h1.http1Client(serviceVIP(i) + ":5000"), "HTTP/2": h2.http2Client(serviceVIP(i) + ":5000")}
+		s.httpClients = map[string]*http.Client{
+			"HTTP/1.1": h1.http1Client(serviceVIP(i) + ":5000"), "HTTP/2": h2.http2Client(serviceVIP(i) + ":5000"),
+		}
 		s.lastResponses = s.sendProbes(x.t)
 		s.sessions = map[string]*echoSession{}
 		for kind := range sessionOpeners {
@@ -137,16 +141,24 @@ func (x *pushSimulation) compareWithFreshProxy(t *testing.T, long map[string]*hb
 	fresh.start(waypoint.DrainOptions{GracePeriod: time.Millisecond})
 	c := fresh.newClient("sleep")
 	for i, s := range x.services {
-		fresh := &simulatedService{httpClients: map[string]*http.Client{"HTTP/1.1": c.http1Client(serviceVIP(i) + ":5000"), "HTTP/2": c.http2Client(serviceVIP(i) + ":5000")}}
+		fresh := &simulatedService{
+			httpClients: map[string]*http.Client{
+				"HTTP/1.1": c.http1Client(serviceVIP(i) + ":5000"), "HTTP/2": c.http2Client(serviceVIP(i) + ":5000"),
+			},
+		}
 		want, got := fresh.sendProbes(t), s.sendProbes(t)
-		mistake, same := s.features.hasKind(featureInvalid), s.features.behaviorKey() == s.prevFeatures.behaviorKey() && !s.prevFeatures.hasKind(featureInvalid) && x.connectConfig.behaviorKey() == x.prevConnectConfig.behaviorKey()
+		mistake, same := s.features.hasKind(featureInvalid),
+			s.features.behaviorKey() == s.prevFeatures.behaviorKey() && !s.prevFeatures.hasKind(featureInvalid) &&
+				x.connectConfig.behaviorKey() == x.prevConnectConfig.behaviorKey()
 		for q, w := range want {
 			switch g := got[q]; {
 			case mistake && !same && strings.HasPrefix(g, "500 "):
 			case g != w:
-				t.Errorf("service %d, %s: %s, and from a fresh waypoint %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g, w, s.prevFeatures, s.features, x.connectConfig)
+				t.Errorf("service %d, %s: %s, and from a fresh waypoint %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g,
+					w, s.prevFeatures, s.features, x.connectConfig)
 			case same && g != s.lastResponses[q]:
-				t.Errorf("service %d, %s: %s, and before the push %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g, s.lastResponses[q], s.prevFeatures, s.features, x.connectConfig)
+				t.Errorf("service %d, %s: %s, and before the push %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g,
+					s.lastResponses[q], s.prevFeatures, s.features, x.connectConfig)
 			}
 			x.caseCounts[map[bool]string{true: "served", false: "refused"}[strings.HasPrefix(want[q], "200 ")]]++
 		}
@@ -181,7 +193,8 @@ func (x *pushSimulation) pushConfig(m *testMesh, skipInvalid bool) {
 
 // questions are requests that some of the parts treat in a way of their own.
 var probeRequests = []struct{ method, path, who string }{
-	{"GET", "/", ""}, {"POST", "/", ""}, {"GET", "/a", ""}, {"GET", "/b/x", ""}, {"GET", "/odd", ""}, {"GET", "//a", ""}, {"GET", "/", "one"},
+	{"GET", "/", ""}, {"POST", "/", ""}, {"GET", "/a", ""}, {"GET", "/b/x", ""}, {"GET", "/odd", ""},
+	{"GET", "//a", ""}, {"GET", "/", "one"},
 }
 
 // ask returns an answer to each question in each protocol: status, and what the application saw.
@@ -231,7 +244,8 @@ func (x *pushSimulation) newEchoMesh() *testMesh {
 			if err != nil {
 				return
 			}
-			_, _ = io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n") // the client sees what fails
+			_, _ = io.WriteString(c,
+				"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n") // the client sees what fails
 			_, _ = io.Copy(c, rw)
 			_ = c.Close()
 		case r.Header.Get("X-Await") != "":
@@ -281,7 +295,9 @@ func (x *pushSimulation) buildMainListener(m *testMesh, skipInvalid bool) *liste
 		r := proto.CloneOf(sample)
 		r.Ranges[0].AddressPrefix = serviceVIP(i)
 		ports := r.GetOnMatch().GetMatcher().GetMatcherTree().GetExactMatchMap()
-		for port, c := range map[string]*listenerv3.FilterChain{"5000": s.features.buildHTTPChain(x.t, web, skipInvalid), "9000": s.features.buildTCPChain(x.t, tcp)} {
+		for port, c := range map[string]*listenerv3.FilterChain{
+			"5000": s.features.buildHTTPChain(x.t, web, skipInvalid), "9000": s.features.buildTCPChain(x.t, tcp),
+		} {
 			c.Name = fmt.Sprint("pair|", port, "|", i)
 			name, err := anypb.New(wrapperspb.String(c.Name))
 			testutil.NoError(x.t, err)
@@ -352,13 +368,17 @@ func (x *pushSimulation) randomFeature(kind featureKind) *configFeature {
 }
 
 // http is a chain for HTTP with the parts in it.
-func (s featureList) buildHTTPChain(t *testing.T, template *listenerv3.FilterChain, skipInvalid bool) *listenerv3.FilterChain {
+func (s featureList) buildHTTPChain(
+	t *testing.T, template *listenerv3.FilterChain, skipInvalid bool,
+) *listenerv3.FilterChain {
 	t.Helper()
 	c := proto.CloneOf(template)
 	var h hcmv3.HttpConnectionManager
 	last := c.Filters[len(c.Filters)-1]
 	testutil.NoError(t, last.GetTypedConfig().UnmarshalTo(&h))
-	h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool { return f.GetName() == "envoy.filters.http.rbac" })
+	h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool {
+		return f.GetName() == "envoy.filters.http.rbac"
+	})
 	if first := firstHostRoutes(&h)[0]; first.GetMatch().GetConnectMatcher() == nil {
 		first.Match = prefixMatch("/")
 	}
@@ -377,7 +397,9 @@ func (s featureList) buildHTTPChain(t *testing.T, template *listenerv3.FilterCha
 func (s featureList) buildTCPChain(t *testing.T, template *listenerv3.FilterChain) *listenerv3.FilterChain {
 	t.Helper()
 	c := proto.CloneOf(template)
-	c.Filters = slices.DeleteFunc(c.Filters, func(f *listenerv3.Filter) bool { return f.GetName() == "envoy.filters.network.rbac" })
+	c.Filters = slices.DeleteFunc(c.Filters, func(f *listenerv3.Filter) bool {
+		return f.GetName() == "envoy.filters.network.rbac"
+	})
 	return s.prependNetworkFilters(c)
 }
 

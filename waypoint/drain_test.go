@@ -71,7 +71,8 @@ func TestDrain(t *testing.T) {
 		t.Errorf("a new tunnel: %v", err)
 	}
 	// Clients that have not heard of it yet are still served, on a new connection.
-	if s, b := doRequest(t, m.newClient("late").http1Client(httpVIP), "GET", "http://helloworld:5000/hello", ""); s != 200 || b != "done" {
+	if s, b := doRequest(t, m.newClient("late").http1Client(httpVIP), "GET", "http://helloworld:5000/hello",
+		""); s != 200 || b != "done" {
 		t.Errorf("a late client: %d %q", s, b)
 	}
 	close(release)
@@ -106,7 +107,8 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 		}
 	}
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if s, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET", "http://helloworld:5000/hello", ""); s != 200 {
+	if s, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET",
+		"http://helloworld:5000/hello", ""); s != 200 {
 		t.Errorf("as soon as it is ready: %d", s)
 	}
 }

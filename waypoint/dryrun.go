@@ -18,7 +18,8 @@ import (
 // the report, part by part. Of c only Node, Compression and Extensions matter.
 func DryRun(c Config, res config.Resources) (*config.Report, []config.FieldFinding, error) {
 	s, err := New(Config{
-		Node: c.Node, Logger: slog.New(slog.DiscardHandler), Compressors: c.Compressors, Extensions: c.Extensions, dryRun: true,
+		Node: c.Node, Logger: slog.New(slog.DiscardHandler), Compressors: c.Compressors,
+		Extensions: c.Extensions, dryRun: true,
 		XDS: xdsclient.Config{Target: "localhost:0", Plaintext: true}, // never asked: only Run does that
 	})
 	if err != nil {
@@ -47,7 +48,10 @@ func redirectToDevNull(list []*accesslogv3.AccessLog) []*accesslogv3.AccessLog {
 		}
 		file.Path = os.DevNull
 		if a, err := anypb.New(&file); err == nil {
-			out[i] = &accesslogv3.AccessLog{Name: l.GetName(), Filter: l.GetFilter(), ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: a}}
+			out[i] = &accesslogv3.AccessLog{
+				Name: l.GetName(), Filter: l.GetFilter(),
+				ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: a},
+			}
 		}
 	}
 	return out

@@ -103,10 +103,13 @@ func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
 	})
 	m.setEndpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	for name, protocol := range map[string]func(*hboneClient, string) *http.Client{"HTTP/1.1": (*hboneClient).http1Client, "HTTP/2": (*hboneClient).http2Client} {
+	for name, protocol := range map[string]func(*hboneClient, string) *http.Client{
+		"HTTP/1.1": (*hboneClient).http1Client, "HTTP/2": (*hboneClient).http2Client,
+	} {
 		for size := 1000; size < 3<<20; size += 100_000 {
 			cl := m.newClient("sleep") // one for each, since what is left of an upload may fill its connection's output
-			status, body := doRequest(t, protocol(cl, httpVIP), http.MethodPost, "http://helloworld:5000/hello", strings.Repeat("x", size))
+			status, body := doRequest(t, protocol(cl, httpVIP), http.MethodPost, "http://helloworld:5000/hello",
+				strings.Repeat("x", size))
 			if status != http.StatusRequestEntityTooLarge || body != "too much" {
 				t.Errorf("%s, %d bytes: %d %q", name, size, status, body)
 			}

@@ -18,7 +18,9 @@ import (
 // back takes force; what it still takes away after a reconnect is gone.
 func TestEmptyConfigurationIsDeferred(t *testing.T) {
 	t.Parallel() // it waits
-	for what, typeURL := range map[string]string{"every listener": xdsclient.TypeListener, "every cluster": xdsclient.TypeCluster} {
+	for what, typeURL := range map[string]string{
+		"every listener": xdsclient.TypeListener, "every cluster": xdsclient.TypeCluster,
+	} {
 		t.Run(what, func(t *testing.T) {
 			m := newSampleMesh(t, withoutPolicy)
 			log := &syncBuffer{}

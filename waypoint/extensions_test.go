@@ -94,7 +94,9 @@ func TestExtensionPanicsOnOtherGoroutines(t *testing.T) {
 	}
 }
 
-func newMiddlewareExtension(name string, handle func(next http.Handler, w http.ResponseWriter, r *http.Request)) extend.Extension {
+func newMiddlewareExtension(
+	name string, handle func(next http.Handler, w http.ResponseWriter, r *http.Request),
+) extend.Extension {
 	return extend.Middleware(name, func(struct{}) func(http.Handler) http.Handler {
 		return func(next http.Handler) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handle(next, w, r) })
@@ -133,11 +135,13 @@ func TestExtensionIsConfiguredOnce(t *testing.T) {
 
 func TestExtensionMetrics(t *testing.T) {
 	counter := prometheus.NewCounter(prometheus.CounterOpts{Name: "tenant_requests_total", Help: "Requests."})
-	broken := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "broken", Help: "Panics."}, func() float64 { return 1 })
-	m, request := startWithExtension(t, newMiddlewareExtension("count", func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-		counter.Inc()
-		next.ServeHTTP(w, r)
-	}).WithCollectors(counter, panickingCollector{broken}), "")
+	broken := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "broken", Help: "Panics."},
+		func() float64 { return 1 })
+	m, request := startWithExtension(t,
+		newMiddlewareExtension("count", func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+			counter.Inc()
+			next.ServeHTTP(w, r)
+		}).WithCollectors(counter, panickingCollector{broken}), "")
 	request()
 	page := httptest.NewRecorder()
 	m.server.Registry().MergedHandler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
@@ -193,9 +197,12 @@ func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
 	url, requested, _ := startModuleServer(t)
 	setPlugin := func(chain, name, path string) func(*listenerv3.Listener) {
 		f := httpFilter(t, "envoy.filters.http.wasm", wasmFilter(name, &corev3.AsyncDataSource{
-			Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{Sha256: "nil", HttpUri: &corev3.HttpUri{
-				Uri: url + path, Timeout: durationpb.New(time.Minute), HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
-			}}},
+			Specifier: &corev3.AsyncDataSource_Remote{
+				Remote: &corev3.RemoteDataSource{Sha256: "nil", HttpUri: &corev3.HttpUri{
+					Uri: url + path, Timeout: durationpb.New(time.Minute),
+					HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
+				}},
+			},
 		}))
 		return func(l *listenerv3.Listener) {
 			for _, c := range l.GetFilterChains() {
@@ -243,7 +250,8 @@ func TestNotReadyWhileAModuleLoads(t *testing.T) {
 		time.AfterFunc(6*time.Second, func() { close(release) })
 	}()
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), http.MethodGet, "http://helloworld/hello", ""); status != 200 {
+	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), http.MethodGet, "http://helloworld/hello",
+		""); status != 200 {
 		t.Errorf("the first request to a ready pod got %d, want 200", status)
 	}
 }
@@ -255,10 +263,13 @@ func TestPluginPropertiesAndCallWithEmptyAuthority(t *testing.T) {
 	m.setEndpoints(httpCluster, podV1+":5000")
 	var called atomic.Bool
 	m.startPlainPod("10.244.0.79:80", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { called.Store(true) }))
-	m.ads.set("service", &clusterv3.Cluster{Name: "service", LoadAssignment: newLoadAssignment("service", "10.244.0.79", 80)})
+	m.ads.set("service", &clusterv3.Cluster{
+		Name: "service", LoadAssignment: newLoadAssignment("service", "10.244.0.79", 80),
+	})
 	m.prependFilter("wasm", wasmFilter("xds", moduleFile("wat/xds.wasm")))
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), http.MethodGet, "http://helloworld/hello", ""); status != 200 {
+	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), http.MethodGet, "http://helloworld/hello",
+		""); status != 200 {
 		t.Errorf("got status %d, want 200", status)
 	}
 	testutil.Eventually(t, "the plugin's call", func() error {

@@ -147,7 +147,9 @@ func TestExternalProcessor(t *testing.T) {
 			if got := strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", string(body))); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
-			testutil.Eventually(t, "the end of the conversation", func() error { return checkNoGoroutinesIn("filters/extproc.") })
+			testutil.Eventually(t, "the end of the conversation", func() error {
+				return checkNoGoroutinesIn("filters/extproc.")
+			})
 		})
 	}
 }

@@ -26,7 +26,8 @@ func TestFailureReasonIsReported(t *testing.T) {
 			logPath := filepath.Join(t.TempDir(), "asked")
 			m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 				h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, logPath,
-					"%RESPONSE_CODE% %DYNAMIC_METADATA(failure:cause)% %CEL(metadata.filter_metadata['failure'].reason)%, %DYNAMIC_METADATA(failure:look_at)%\n")}
+					"%RESPONSE_CODE% %DYNAMIC_METADATA(failure:cause)% "+
+						"%CEL(metadata.filter_metadata['failure'].reason)%, %DYNAMIC_METADATA(failure:look_at)%\n")}
 			}))
 			log := &syncBuffer{}
 			m.logger, m.disableFailureLog = slog.New(slog.NewTextHandler(log, nil)), quiet
@@ -46,7 +47,9 @@ func TestFailureReasonIsReported(t *testing.T) {
 
 			const reason = "Service helloworld.default port 5000 has no endpoints: its selector matches no ready pod"
 			got := waitForLines(t, logPath, 3)
-			if got[0] != "200 - -, -" || got[1] != "403 - -, -" || !strings.HasPrefix(got[2], "503 no_endpoints "+reason+", Check that the selector of Service helloworld.default matches") {
+			if got[0] != "200 - -, -" || got[1] != "403 - -, -" ||
+				!strings.HasPrefix(got[2],
+					"503 no_endpoints "+reason+", Check that the selector of Service helloworld.default matches") {
 				t.Errorf("got\n%s", strings.Join(got, "\n"))
 			}
 			line := `level=WARN msg="request failed" request="GET /hello" host=helloworld:5000 source=spiffe://cluster.local/ns/default/sa/sleep status=503 cause=no_endpoints reason="` + reason + `" look_at="`
@@ -60,12 +63,15 @@ func TestFailureReasonIsReported(t *testing.T) {
 					return nil
 				})
 			}
-			if n := strings.Count(log.String(), "request failed"); n > 1 || quiet && n > 0 || strings.Contains(log.String(), "token=x") {
+			if n := strings.Count(log.String(), "request failed"); n > 1 || quiet && n > 0 ||
+				strings.Contains(log.String(), "token=x") {
 				t.Errorf("the log has\n%s", log.String())
 			}
 			var b bytes.Buffer
 			testutil.NoError(t, m.server.Registry().WriteProxy(&b))
-			for _, want := range []string{`waypoint_failures_total{cause="no_endpoints"} 1`, `waypoint_failures_total{cause="no_route"} 0`} {
+			for _, want := range []string{
+				`waypoint_failures_total{cause="no_endpoints"} 1`, `waypoint_failures_total{cause="no_route"} 0`,
+			} {
 				if !strings.Contains(b.String(), want+"\n") {
 					t.Errorf("no %s", want)
 				}

@@ -108,7 +108,9 @@ func TestBadConfiguration(t *testing.T) {
 		m := start(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 			processor, err := anypb.New(&extprocv3.ExternalProcessor{})
 			testutil.NoError(t, err)
-			h.HttpFilters = append([]*hcmv3.HttpFilter{{Name: "my.processor", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: processor}}}, h.HttpFilters...)
+			h.HttpFilters = append([]*hcmv3.HttpFilter{
+				{Name: "my.processor", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: processor}},
+			}, h.HttpFilters...)
 		}))
 		if s, body := get(t, m); s != 500 || !strings.Contains(body, "does not support the configuration") {
 			t.Errorf("a chain with a filter that is not there must refuse: %d %q", s, body)
@@ -135,8 +137,9 @@ func TestBadConfiguration(t *testing.T) {
 
 	t.Run("invalid address", func(t *testing.T) {
 		m := start(t)
-		m.ads.set("bad", &clusterv3.Cluster{Name: "bad", ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
-			LoadAssignment: newLoadAssignment("bad", "300.1.2.3", 80)})
+		m.ads.set("bad", &clusterv3.Cluster{Name: "bad",
+			ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
+			LoadAssignment:       newLoadAssignment("bad", "300.1.2.3", 80)})
 		m.waitForNACK(t, "bad", "address")
 		healthy(t, m)
 	})
@@ -167,8 +170,12 @@ func TestMalformedRequests(t *testing.T) {
 		raw  string
 		want int
 	}{
-		"CL and TE":           {"POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", 400},
-		"two CL":              {"POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\nContent-Length: 3\r\n\r\nabc", 400},
+		"CL and TE": {
+			"POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", 400,
+		},
+		"two CL": {
+			"POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\nContent-Length: 3\r\n\r\nabc", 400,
+		},
 		"TE gzip":             {"POST /hello HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: gzip\r\n\r\n", 501},
 		"bare LF":             {"GET /hello HTTP/1.1\nHost: a\n\n", 400},
 		"obs-fold":            {"GET /hello HTTP/1.1\r\nHost: a\r\nX: a\r\n b\r\n\r\n", 400},
@@ -178,7 +185,9 @@ func TestMalformedRequests(t *testing.T) {
 		"HTTP/1.0":            {"GET /hello HTTP/1.0\r\nHost: a\r\n\r\n", 426},
 		"encoded NUL in path": {"GET /hello%00 HTTP/1.1\r\nHost: a\r\n\r\n", 400},
 		"no host":             {"GET /hello HTTP/1.1\r\n\r\n", 400},
-		"too large":           {"GET /hello HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("a", 70<<10) + "\r\n\r\n", 431},
+		"too large": {
+			"GET /hello HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("a", 70<<10) + "\r\n\r\n", 431,
+		},
 	} {
 		conn, err := c.openTunnel(httpVIP)
 		testutil.NoError(t, err)
@@ -203,7 +212,8 @@ func TestMalformedRequests(t *testing.T) {
 // A body that breaks the rules in its middle is the client's fault, although the request is on its way by then.
 func TestMalformedBody(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
+	m.startHBONEPod(podV1,
+		httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
 	m.setEndpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	conn, err := m.newClient("sleep").openTunnel(httpVIP)
@@ -224,7 +234,8 @@ func TestMalformedBody(t *testing.T) {
 // A client whose connection ends within its request has gone: nobody answers it, and the endpoint is not to blame.
 func TestTruncatedRequestBody(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
-	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
+	m.startHBONEPod(podV1,
+		httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
 	m.setEndpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	conn, err := m.newClient("sleep").openTunnel(httpVIP)
@@ -245,7 +256,9 @@ func TestBackendFaults(t *testing.T) {
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newClient("sleep").http1Client(httpVIP)
 	if s, body := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 503 ||
-		!strings.HasPrefix(body, "upstream connect error or disconnect/reset before headers. retried and the latest reset reason: remote connection failure") {
+		!strings.HasPrefix(body,
+			"upstream connect error or disconnect/reset before headers. retried and the latest reset reason: "+
+				"remote connection failure") {
 		t.Errorf("nobody there: %d %q", s, body)
 	}
 
@@ -257,7 +270,8 @@ func TestBackendFaults(t *testing.T) {
 			_ = c.Close()
 		}
 	})
-	if s, body := doRequest(t, c, "POST", "http://helloworld:5000/hello", "x"); s != 503 || !strings.Contains(body, "connection termination") {
+	if s, body := doRequest(t, c, "POST", "http://helloworld:5000/hello", "x"); s != 503 ||
+		!strings.Contains(body, "connection termination") {
 		t.Errorf("breaks off: %d %q", s, body)
 	}
 	if n := broken.Load(); n != 1 {
@@ -313,7 +327,8 @@ func TestRouteTimeout(t *testing.T) {
 			}
 		})(l)
 	})
-	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })))
+	m.startHBONEPod(podV1,
+		httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })))
 	m.setEndpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	req, err := http.NewRequest(http.MethodGet, "http://helloworld:5000/hello", nil)
@@ -322,7 +337,8 @@ func TestRouteTimeout(t *testing.T) {
 	resp, err := m.newClient("sleep").http1Client(httpVIP).Do(req)
 	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
-	if b, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusGatewayTimeout || string(b) != "upstream request timeout" {
+	if b, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusGatewayTimeout ||
+		string(b) != "upstream request timeout" {
 		t.Errorf("%d %q", resp.StatusCode, b)
 	}
 }
@@ -351,8 +367,15 @@ func TestClientResetCancelsUpstream(t *testing.T) {
 }
 
 func newLoadAssignment(name, addr string, port uint32) *endpointv3.ClusterLoadAssignment {
-	return &endpointv3.ClusterLoadAssignment{ClusterName: name, Endpoints: []*endpointv3.LocalityLbEndpoints{{LbEndpoints: []*endpointv3.LbEndpoint{{
-		HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{
-			Address: addr, PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: port}}}}}},
-	}}}}}
+	return &endpointv3.ClusterLoadAssignment{ClusterName: name,
+		Endpoints: []*endpointv3.LocalityLbEndpoints{{LbEndpoints: []*endpointv3.LbEndpoint{{
+			HostIdentifier: &endpointv3.LbEndpoint_Endpoint{
+				Endpoint: &endpointv3.Endpoint{
+					Address: &corev3.Address{
+						Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{
+							Address: addr, PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: port}}},
+					},
+				},
+			},
+		}}}}}
 }

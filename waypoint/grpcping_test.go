@@ -53,12 +53,14 @@ func checkSlowWatch(t *testing.T, serve func(net.Conn)) {
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	watch := func(account string, n int64) grpc.ClientStream {
 		c := m.newClient(account)
-		conn, err := grpc.NewClient("passthrough:///helloworld", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		conn, err := grpc.NewClient("passthrough:///helloworld",
+			grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return c.openTunnel(grpcVIP) }),
 			grpc.WithInitialWindowSize(1<<20)) // The default of grpc-java.
 		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
-		s, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/hello/Watch")
+		s, err := conn.NewStream(t.Context(),
+			&grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/hello/Watch")
 		testutil.NoError(t, err)
 		testutil.NoError(t, s.SendMsg(wrapperspb.Int64(n)))
 		return s

@@ -27,7 +27,9 @@ import (
 )
 
 // editCluster changes the HTTP/1.1 protocol options of a cluster.
-func (m *testMesh) editClusterHTTP1Options(name string, edit func(*upstreamv3.HttpProtocolOptions, *corev3.Http1ProtocolOptions)) {
+func (m *testMesh) editClusterHTTP1Options(
+	name string, edit func(*upstreamv3.HttpProtocolOptions, *corev3.Http1ProtocolOptions),
+) {
 	m.t.Helper()
 	const key = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 	m.ads.mu.Lock()
@@ -42,8 +44,12 @@ func (m *testMesh) editClusterHTTP1Options(name string, edit func(*upstreamv3.Ht
 	if o.CommonHttpProtocolOptions == nil {
 		o.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{}
 	}
-	o.UpstreamProtocolOptions = &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_{ExplicitHttpConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig{
-		ProtocolConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_HttpProtocolOptions{HttpProtocolOptions: h1}}}
+	o.UpstreamProtocolOptions = &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_{
+		ExplicitHttpConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig{
+			ProtocolConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_HttpProtocolOptions{
+				HttpProtocolOptions: h1,
+			}},
+	}
 	edit(o, h1)
 	a, err := anypb.New(o)
 	testutil.NoError(m.t, err)
@@ -91,12 +97,15 @@ func readRawHeaders(r *bufio.Reader) (string, error) {
 func TestHeaderCase(t *testing.T) {
 	a, err := anypb.New(&casev3.PreserveCaseFormatterConfig{})
 	testutil.NoError(t, err)
-	keep := &corev3.Http1ProtocolOptions_HeaderKeyFormat{HeaderFormat: &corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter{
-		StatefulFormatter: &corev3.TypedExtensionConfig{Name: "preserve_case", TypedConfig: a}}}
+	keep := &corev3.Http1ProtocolOptions_HeaderKeyFormat{
+		HeaderFormat: &corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter{
+			StatefulFormatter: &corev3.TypedExtensionConfig{Name: "preserve_case", TypedConfig: a}},
+	}
 	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpProtocolOptions = &corev3.Http1ProtocolOptions{HeaderKeyFormat: keep}
 	}))
-	m.editClusterHTTP1Options(httpCluster, func(_ *upstreamv3.HttpProtocolOptions, o *corev3.Http1ProtocolOptions) { o.HeaderKeyFormat = keep })
+	m.editClusterHTTP1Options(httpCluster,
+		func(_ *upstreamv3.HttpProtocolOptions, o *corev3.Http1ProtocolOptions) { o.HeaderKeyFormat = keep })
 	heads := m.startRawPod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX-bar: 1\r\n\r\n")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c, err := m.newClient("sleep").openTunnel(httpVIP)
@@ -104,10 +113,12 @@ func TestHeaderCase(t *testing.T) {
 	fmt.Fprint(c, "GET /hello HTTP/1.1\r\nHOST: a\r\nX-FOO: 1\r\n\r\n")
 	got, err := readRawHeaders(bufio.NewReader(c))
 	testutil.NoError(t, err)
-	if !strings.Contains(got, "\r\nX-bar: 1\r\n") || !strings.Contains(got, "\r\nContent-Length: 0\r\n") || !strings.Contains(got, "\r\nserver: ") {
+	if !strings.Contains(got, "\r\nX-bar: 1\r\n") || !strings.Contains(got, "\r\nContent-Length: 0\r\n") ||
+		!strings.Contains(got, "\r\nserver: ") {
 		t.Errorf("the client gets\n%s", got)
 	}
-	if got := <-heads; !strings.Contains(got, "\r\nX-FOO: 1\r\n") || !strings.Contains(got, "\r\nHOST: a\r\n") || !strings.Contains(got, "\r\nx-request-id: ") {
+	if got := <-heads; !strings.Contains(got, "\r\nX-FOO: 1\r\n") || !strings.Contains(got, "\r\nHOST: a\r\n") ||
+		!strings.Contains(got, "\r\nx-request-id: ") {
 		t.Errorf("the endpoint gets\n%s", got)
 	}
 }
@@ -115,7 +126,8 @@ func TestHeaderCase(t *testing.T) {
 // The heads of answers have limits of their own. A change of them holds for the next request.
 func TestResponseHeaderLimits(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
-	m.startRawPod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX: " + strings.Repeat("x", 75<<10) + strings.Repeat("\r\ny: ", 90) + "\r\n\r\n")
+	m.startRawPod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX: " + strings.Repeat("x", 75<<10) +
+		strings.Repeat("\r\ny: ", 90) + "\r\n\r\n")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newClient("sleep").http1Client(httpVIP)
 	if status, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); status != 200 {
@@ -140,7 +152,8 @@ func TestResponseHeaderLimits(t *testing.T) {
 // A client that does not finish its request in time hears so, and that its connection ends, in the head and in the body.
 func TestSlowRequestGets408(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
-		h.RequestHeadersTimeout, h.RequestTimeout = durationpb.New(200*time.Millisecond), durationpb.New(200*time.Millisecond)
+		h.RequestHeadersTimeout, h.RequestTimeout = durationpb.New(200*time.Millisecond),
+			durationpb.New(200*time.Millisecond)
 	}))
 	m.startHelloPods()
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -155,7 +168,8 @@ func TestSlowRequestGets408(t *testing.T) {
 			fmt.Fprint(c, request)
 			r := bufio.NewReader(c)
 			head, err := readRawHeaders(r)
-			if err != nil || !strings.HasPrefix(head, "HTTP/1.1 408 ") || !strings.Contains(head, "\r\nconnection: close\r\n") {
+			if err != nil || !strings.HasPrefix(head, "HTTP/1.1 408 ") ||
+				!strings.Contains(head, "\r\nconnection: close\r\n") {
 				t.Fatalf("%v, %s", err, head)
 			}
 			if body, err := io.ReadAll(r); err != nil || !strings.HasPrefix(string(body), "request ") {
@@ -240,9 +254,11 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 		b, err := io.ReadAll(r.Body)
 		copies <- fmt.Sprint(r.Host, " ", string(b), " ", err)
 	}))
-	m.ads.set("mirror", &clusterv3.Cluster{Name: "mirror", ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
-		LoadAssignment: newLoadAssignment("mirror", "10.244.0.9", 80)})
-	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
+	m.ads.set("mirror", &clusterv3.Cluster{Name: "mirror",
+		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
+		LoadAssignment:       newLoadAssignment("mirror", "10.244.0.9", 80)})
+	m.startHBONEPod(podV1,
+		httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
 	m.setEndpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newClient("sleep").http1Client(httpVIP)

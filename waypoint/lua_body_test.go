@@ -29,7 +29,8 @@ func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
 	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		script := &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{
 			InlineString: `function envoy_on_request(h) if not h:body() then h:respond({[":status"] = "401"}, "no signature") end end`}}
-		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "signed", &luav3.Lua{DefaultSourceCode: script})}, h.HttpFilters...)
+		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "signed", &luav3.Lua{DefaultSourceCode: script})},
+			h.HttpFilters...)
 	}))
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	post := func(path string) <-chan int {

@@ -30,14 +30,19 @@ func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
 	// The script numbers the pieces, and changes their text with a function of the library string.
 	use := func(change string) {
 		m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
-			script := &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: `function envoy_on_request(h)
+			script := &corev3.DataSource{
+				Specifier: &corev3.DataSource_InlineString{InlineString: `function envoy_on_request(h)
 				local n = 0
 				for c in h:bodyChunks() do
 					if c:length() > 0 then n = n + 1; c:setBytes(n .. c:getBytes(0, c:length()):` + change + `()) end
 				end
-			end`}}
-			h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool { return f.GetName() == "pieces" })
-			h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "pieces", &luav3.Lua{DefaultSourceCode: script})}, h.HttpFilters...)
+			end`},
+			}
+			h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool {
+				return f.GetName() == "pieces"
+			})
+			h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "pieces", &luav3.Lua{DefaultSourceCode: script})},
+				h.HttpFilters...)
 		}))
 	}
 	use("upper")

@@ -29,7 +29,9 @@ func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
 		vh := h.GetRouteConfig().GetVirtualHosts()[0]
 		ws := proto.Clone(vh.GetRoutes()[0]).(*routev3.Route)
 		ws.Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/ws"}}
-		ws.GetRoute().UpgradeConfigs = []*routev3.RouteAction_UpgradeConfig{{UpgradeType: "websocket", Enabled: wrapperspb.Bool(true)}}
+		ws.GetRoute().UpgradeConfigs = []*routev3.RouteAction_UpgradeConfig{
+			{UpgradeType: "websocket", Enabled: wrapperspb.Bool(true)},
+		}
 		vh.Routes = append([]*routev3.Route{ws}, vh.GetRoutes()...)
 	}))
 	m.startHelloPods()
@@ -67,7 +69,9 @@ func TestUnforwardableRequestGetsError(t *testing.T) {
 	t.Run("a path that HTTP/1.1 does not have", func(t *testing.T) {
 		s, err := c.dialInnerHTTP2(t, httpVIP).Open()
 		testutil.NoError(t, err)
-		testutil.NoError(t, s.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "helloworld:5000", Path: "/hello\xff"}, true))
+		testutil.NoError(t, s.WriteHead(&message.Head{
+			Method: "GET", Scheme: "http", Authority: "helloworld:5000", Path: "/hello\xff",
+		}, true))
 		wantErrorOrReset(t, s)
 	})
 	t.Run("an upgrade to an HTTP/2 endpoint without extended CONNECT", func(t *testing.T) {

@@ -72,14 +72,20 @@ func (c *hboneClient) http1Client(authority string) *http.Client {
 	}
 	tr := &http.Transport{DialContext: dial, DisableCompression: true}
 	c.mesh.t.Cleanup(tr.CloseIdleConnections)
-	return &http.Client{Transport: tr, Timeout: 10 * time.Second, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	return &http.Client{
+		Transport: tr, Timeout: 10 * time.Second,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 }
 
 // http2 is an HTTP/2 prior-knowledge client.
 func (c *hboneClient) http2Client(authority string) *http.Client {
 	p := new(http.Protocols)
 	p.SetUnencryptedHTTP2(true)
-	tr := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return c.openTunnel(authority) }, Protocols: p}
+	tr := &http.Transport{
+		DialContext: func(context.Context, string, string) (net.Conn, error) { return c.openTunnel(authority) },
+		Protocols:   p,
+	}
 	c.mesh.t.Cleanup(tr.CloseIdleConnections)
 	return &http.Client{Transport: tr, Timeout: 10 * time.Second}
 }

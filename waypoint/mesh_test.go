@@ -93,8 +93,9 @@ func (m *testMesh) start(drain waypoint.DrainOptions) {
 		m.logger = slog.New(slog.NewTextHandler(testWriter{m.t}, &slog.HandlerOptions{Level: level}))
 	}
 	s, err := waypoint.New(waypoint.Config{
-		Node: &corev3.Node{Id: "waypoint~10.244.0.9~waypoint-1.default~default.svc.cluster.local", Metadata: &structpb.Struct{
-			Fields: map[string]*structpb.Value{"ISTIO_VERSION": structpb.NewStringValue("1.31.0")}}},
+		Node: &corev3.Node{Id: "waypoint~10.244.0.9~waypoint-1.default~default.svc.cluster.local",
+			Metadata: &structpb.Struct{
+				Fields: map[string]*structpb.Value{"ISTIO_VERSION": structpb.NewStringValue("1.31.0")}}},
 		XDS:     xdsclient.Config{Target: m.ads.addr, Plaintext: true},
 		Secrets: store,
 		Listen: func(netip.AddrPort) (net.Listener, error) {
@@ -107,7 +108,8 @@ func (m *testMesh) start(drain waypoint.DrainOptions) {
 		},
 		Dialer: m,
 		Drain:  drain, DrainTime: m.drainTime, WindowBudget: m.windowBudget,
-		Logger: m.logger, LogDenialReasons: m.logDenialReasons, DisableFailureLog: m.disableFailureLog, ConnectionLifetime: m.connLifetime, Extensions: m.extensions,
+		Logger: m.logger, LogDenialReasons: m.logDenialReasons, DisableFailureLog: m.disableFailureLog,
+		ConnectionLifetime: m.connLifetime, Extensions: m.extensions,
 	})
 	testutil.NoError(m.t, err)
 	m.server = s
@@ -156,8 +158,9 @@ func (m *testMesh) startHBONEPod(ip string, app func(net.Conn)) *hbonePod {
 	cfg := m.tlsConfig("spiffe://cluster.local/ns/default/sa/helloworld", tls.RequireAndVerifyClientCert)
 	p := &hbonePod{}
 	a := &hbone.Acceptor{
-		TLSConfig: func() (*tls.Config, error) { return cfg, nil }, H2Options: func() h2.Options { return h2.Options{} },
-		OnOpen: func(*hbone.Conn) { p.connectionCount.Add(1) }, Logger: slog.Default(),
+		TLSConfig: func() (*tls.Config, error) { return cfg, nil },
+		H2Options: func() h2.Options { return h2.Options{} },
+		OnOpen:    func(*hbone.Conn) { p.connectionCount.Add(1) }, Logger: slog.Default(),
 		Handler: func(s *h2.Stream, _ *hbone.Conn) {
 			var h message.Head
 			if _, err := s.ReadHead(&h); err != nil {
@@ -270,7 +273,10 @@ func (m *testMesh) tlsConfig(id string, auth tls.ClientAuthType) *tls.Config {
 	c, k := m.issueCert(id, time.Hour)
 	pair, err := tls.X509KeyPair(c, k)
 	testutil.NoError(m.t, err)
-	return &tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: m.ca.Pool(), ClientAuth: auth, NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13}
+	return &tls.Config{
+		Certificates: []tls.Certificate{pair}, ClientCAs: m.ca.Pool(), ClientAuth: auth, NextProtos: []string{"h2"},
+		MinVersion: tls.VersionTLS13,
+	}
 }
 
 // --- control plane
@@ -294,7 +300,10 @@ type fakeADS struct {
 func newFakeADS(t *testing.T) *fakeADS {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
-	a := &fakeADS{t: t, addr: l.Addr().String(), resources: map[string]map[string]*anypb.Any{}, changed: make(chan struct{}), acks: map[string]int{}}
+	a := &fakeADS{
+		t: t, addr: l.Addr().String(), resources: map[string]map[string]*anypb.Any{}, changed: make(chan struct{}),
+		acks: map[string]int{},
+	}
 	a.serve(l)
 	t.Cleanup(func() { a.server.Stop() })
 	return a
@@ -344,10 +353,14 @@ func (m *testMesh) setEndpoints(cluster string, pods ...string) {
 		st, err := structpb.NewStruct(map[string]any{"local": p})
 		testutil.NoError(m.t, err)
 		cla.Endpoints[0].LbEndpoints = append(cla.Endpoints[0].LbEndpoints, &endpointv3.LbEndpoint{
-			Metadata: &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{"envoy.filters.listener.original_dst": st}},
+			Metadata: &corev3.Metadata{
+				FilterMetadata: map[string]*structpb.Struct{"envoy.filters.listener.original_dst": st},
+			},
 			HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: &corev3.Address{
 				Address: &corev3.Address_EnvoyInternalAddress{EnvoyInternalAddress: &corev3.EnvoyInternalAddress{
-					AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: "connect_originate"}, EndpointId: p}}}}},
+					AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{
+						ServerListenerName: "connect_originate",
+					}, EndpointId: p}}}}},
 		})
 	}
 	m.ads.set(cluster, cla)
@@ -415,7 +428,9 @@ func (a *fakeADS) ackCount(typeURL string) int {
 	return a.acks[typeURL]
 }
 
-func (a *fakeADS) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer) error {
+func (a *fakeADS) DeltaAggregatedResources(
+	stream discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer,
+) error {
 	type watch struct {
 		wildcard bool
 		names    map[string]bool
@@ -438,7 +453,10 @@ func (a *fakeADS) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscover
 	for {
 		a.mu.Lock()
 		changed := a.changed
-		order := []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener, xdsclient.TypeRoute, xdsclient.TypeSecret, xdsclient.TypeExtensionConfig, xdsclient.TypeWorkload}
+		order := []string{
+			xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener, xdsclient.TypeRoute,
+			xdsclient.TypeSecret, xdsclient.TypeExtensionConfig, xdsclient.TypeWorkload,
+		}
 		var out []*discoveryv3.DeltaDiscoveryResponse
 		for _, typ := range order {
 			w := watches[typ]
@@ -447,7 +465,8 @@ func (a *fakeADS) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscover
 			}
 			resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: typ}
 			for name, r := range a.resources[typ] {
-				if (w.wildcard || w.names[name]) && w.sent[name] != string(r.GetValue()) && (w.wildcard || name != a.withheldName) {
+				if (w.wildcard || w.names[name]) && w.sent[name] != string(r.GetValue()) &&
+					(w.wildcard || name != a.withheldName) {
 					w.sent[name] = string(r.GetValue())
 					resp.Resources = append(resp.Resources, &discoveryv3.Resource{Name: name, Resource: r})
 				}

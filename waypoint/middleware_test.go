@@ -34,29 +34,33 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 		t.Run(fmt.Sprint("with a writer of its own: ", wraps), func(t *testing.T) {
 			var inside, bytes atomic.Int64
 			m := newSampleMesh(t, withoutPolicy, withoutTimeouts, withPlugin)
-			m.extensions = append(m.extensions, extend.Middleware("gate", func(c struct{ Closed string }) func(http.Handler) http.Handler {
-				return func(next http.Handler) http.Handler {
-					return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-						inside.Add(1)
-						defer inside.Add(-1)
-						if r.URL.Path == c.Closed {
-							w.WriteHeader(http.StatusForbidden)
-							return
-						}
-						if wraps {
-							w = countingWriter{w, &bytes}
-						}
-						next.ServeHTTP(w, r)
-					})
-				}
-			}))
+			m.extensions = append(m.extensions,
+				extend.Middleware("gate", func(c struct{ Closed string }) func(http.Handler) http.Handler {
+					return func(next http.Handler) http.Handler {
+						return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+							inside.Add(1)
+							defer inside.Add(-1)
+							if r.URL.Path == c.Closed {
+								w.WriteHeader(http.StatusForbidden)
+								return
+							}
+							if wraps {
+								w = countingWriter{w, &bytes}
+							}
+							next.ServeHTTP(w, r)
+						})
+					}
+				}))
 			m.startHBONEPod(podV1, httpApp(http.HandlerFunc(serveEndlessEcho)))
 			m.setEndpoints(httpCluster, podV1+":5000")
 			m.pushPlugin("oci://gowaypoint.invalid/gate", `{}`)
 			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 			c := m.newClient("sleep")
 			begin := func(path string) []echoStream {
-				all := []echoStream{c.openWebSocket(t, path), openEchoStream(t, c.http1Client(httpVIP), path), openEchoStream(t, c.http2Client(httpVIP), path)}
+				all := []echoStream{
+					c.openWebSocket(t, path), openEchoStream(t, c.http1Client(httpVIP), path),
+					openEchoStream(t, c.http2Client(httpVIP), path),
+				}
 				for _, o := range all {
 					o.wantEcho(t)
 				}
@@ -96,7 +100,8 @@ func TestCustomRateLimitFilterIsKept(t *testing.T) {
 	}))
 	m.pushPlugin("oci://gowaypoint.invalid/ratelimit", `{"Status": 418}`)
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET", "http://helloworld/hello", ""); status != 418 {
+	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET", "http://helloworld/hello",
+		""); status != 418 {
 		t.Errorf("got status %d, want the custom filter's 418", status)
 	}
 }

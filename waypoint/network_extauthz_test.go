@@ -42,7 +42,9 @@ func (a *fakeAuthorizer) Check(context.Context, *authv3.CheckRequest) (*authv3.C
 // An authorization service that a push puts in front of HTTP, or of the CONNECT, is asked about kept tunnels before their next request. It is asked
 // once, however many pushes follow.
 func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
-	for name, listener := range map[string]string{"in front of HTTP": "main_internal", "in front of the CONNECT": "connect_terminate"} {
+	for name, listener := range map[string]string{
+		"in front of HTTP": "main_internal", "in front of the CONNECT": "connect_terminate",
+	} {
 		for _, denies := range []bool{false, true} {
 			t.Run(name+map[bool]string{true: ", denied"}[denies], func(t *testing.T) {
 				m := newSampleMesh(t, withoutPolicy)
@@ -56,15 +58,17 @@ func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
 				go func() { _ = server.Serve(l) }()
 				t.Cleanup(server.Stop)
 				m.mapAddress("10.244.0.77:9000", l.Addr().String())
-				m.ads.set("authorizer", &clusterv3.Cluster{Name: "authorizer", LoadAssignment: newLoadAssignment("authorizer", "10.244.0.77", 9000),
+				m.ads.set("authorizer", &clusterv3.Cluster{Name: "authorizer",
+					LoadAssignment:       newLoadAssignment("authorizer", "10.244.0.77", 9000),
 					Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}}) //nolint:staticcheck // the short form
 				m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 				var tunnels atomic.Int64
 				c := m.newClient("sleep")
-				h := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
-					tunnels.Add(1)
-					return c.openTunnel(httpVIP)
-				}}}
+				h := &http.Client{Timeout: 10 * time.Second,
+					Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+						tunnels.Add(1)
+						return c.openTunnel(httpVIP)
+					}}}
 				get := func() int {
 					resp, err := h.Get("http://helloworld/hello")
 					if err != nil {
@@ -76,14 +80,19 @@ func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
 				if s := get(); s != 200 {
 					t.Fatal(s)
 				}
-				packed, err := anypb.New(&networkauthzv3.ExtAuthz{StatPrefix: "x", TransportApiVersion: corev3.ApiVersion_V3, GrpcService: &corev3.GrpcService{
-					Timeout:         durationpb.New(time.Minute),
-					TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "authorizer"}}}})
+				packed, err := anypb.New(&networkauthzv3.ExtAuthz{StatPrefix: "x",
+					TransportApiVersion: corev3.ApiVersion_V3, GrpcService: &corev3.GrpcService{
+						Timeout: durationpb.New(time.Minute),
+						TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+							EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "authorizer"},
+						}}})
 				testutil.NoError(t, err)
 				m.pushAndWait(t, func() {
 					m.editListener(listener, func(l *listenerv3.Listener) {
 						for _, c := range l.GetFilterChains() {
-							c.Filters = append([]*listenerv3.Filter{{Name: "ask", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: packed}}}, c.GetFilters()...)
+							c.Filters = append([]*listenerv3.Filter{
+								{Name: "ask", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: packed}},
+							}, c.GetFilters()...)
 						}
 					})
 				})
@@ -95,7 +104,8 @@ func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
 				}
 				m.pushAndWait(t, func() { m.editListener(listener, denyRequests(t, "/elsewhere")) })
 				if s := get(); s != 200 || a.checkCount.Load() != 1 || tunnels.Load() != 1 {
-					t.Errorf("after another push %d; asked %d times about %d tunnels", s, a.checkCount.Load(), tunnels.Load())
+					t.Errorf("after another push %d; asked %d times about %d tunnels", s,
+						a.checkCount.Load(), tunnels.Load())
 				}
 			})
 		}

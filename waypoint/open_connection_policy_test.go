@@ -46,7 +46,8 @@ func denyRules(path string) *rbacv3.RBAC {
 			Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: path}}}}}
 	}
 	return &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"no": {
-		Permissions: []*rbacv3.Permission{what}, Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}}}
+		Permissions: []*rbacv3.Permission{what},
+		Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}}}
 }
 
 // denyRequests denies a path in every connection manager of a listener.
@@ -58,7 +59,9 @@ func denyRequests(t *testing.T, path string) func(*listenerv3.Listener) {
 				if !f.GetTypedConfig().MessageIs(&h) || f.GetTypedConfig().UnmarshalTo(&h) != nil {
 					continue
 				}
-				h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "deny", &httprbacv3.RBAC{Rules: denyRules(path)})}, h.HttpFilters...)
+				h.HttpFilters = append([]*hcmv3.HttpFilter{
+					httpFilter(t, "deny", &httprbacv3.RBAC{Rules: denyRules(path)}),
+				}, h.HttpFilters...)
 				a, err := anypb.New(&h)
 				testutil.NoError(t, err)
 				f.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
@@ -73,7 +76,9 @@ func denyConnections(t *testing.T) func(*listenerv3.Listener) {
 	testutil.NoError(t, err)
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
-			c.Filters = append([]*listenerv3.Filter{{Name: "deny", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a}}}, c.GetFilters()...)
+			c.Filters = append([]*listenerv3.Filter{
+				{Name: "deny", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a}},
+			}, c.GetFilters()...)
 		}
 	}
 }
@@ -95,7 +100,8 @@ func serveEndlessEcho(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return
 		}
-		_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
+		_, _ = io.WriteString(conn,
+			"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
 		_, _ = io.Copy(conn, conn)
 		_ = conn.Close()
 		return
@@ -138,7 +144,8 @@ func (c *hboneClient) openWebSocket(t *testing.T, path string) echoStream {
 	t.Helper()
 	conn, err := c.openTunnel(httpVIP)
 	testutil.NoError(t, err)
-	_, err = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: helloworld\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n", path)
+	_, err = fmt.Fprintf(conn,
+		"GET %s HTTP/1.1\r\nHost: helloworld\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n", path)
 	testutil.NoError(t, err)
 	r := bufio.NewReader(conn)
 	if head, err := readRawHeaders(r); err != nil || !strings.HasPrefix(head, "HTTP/1.1 101") {
@@ -211,7 +218,8 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			m := newSampleMesh(t, withoutPolicy)
 			var served atomic.Int64
-			m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served.Add(1) })))
+			m.startHBONEPod(podV1,
+				httpApp(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served.Add(1) })))
 			m.setEndpoints(httpCluster, podV1+":5000")
 			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 			c := m.newClient("sleep")
@@ -266,7 +274,8 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 	clients := map[string]*http.Client{"HTTP/1.1": c.http1Client(httpVIP), "HTTP/2": c.http2Client(httpVIP)}
 	// ask returns the answer to a request with an underscore in its head, or in its trailers.
 	send := func(h *http.Client, trailer bool) string {
-		r, err := http.NewRequest(http.MethodPost, "http://helloworld/hello", struct{ io.Reader }{strings.NewReader("x")})
+		r, err := http.NewRequest(http.MethodPost, "http://helloworld/hello",
+			struct{ io.Reader }{strings.NewReader("x")})
 		testutil.NoError(t, err)
 		if trailer {
 			r.Trailer = http.Header{"X_user": {"admin"}}
@@ -295,14 +304,18 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 	}{
 		{corev3.HttpProtocolOptions_ALLOW, map[string]string{"HTTP/1.1": "200 x_user ", "HTTP/2": "200 x_user "}},
 		{corev3.HttpProtocolOptions_DROP_HEADER, map[string]string{"HTTP/1.1": "200 ", "HTTP/2": "200 "}},
-		{corev3.HttpProtocolOptions_REJECT_REQUEST, map[string]string{"HTTP/1.1": "400 bad request", "HTTP/2": "reset"}},
+		{
+			corev3.HttpProtocolOptions_REJECT_REQUEST,
+			map[string]string{"HTTP/1.1": "400 bad request", "HTTP/2": "reset"},
+		},
 	} {
 		set(step.action)
 		for version, h := range clients {
 			if got := send(h, false); got != step.want[version] {
 				t.Errorf("%v, %s: %q", step.action, version, got)
 			}
-			if got := send(h, true); version == "HTTP/2" && (got == "200 ") == (step.action == corev3.HttpProtocolOptions_REJECT_REQUEST) {
+			if got := send(h, true); version == "HTTP/2" &&
+				(got == "200 ") == (step.action == corev3.HttpProtocolOptions_REJECT_REQUEST) {
 				t.Errorf("%v in trailers: %q", step.action, got) // those of HTTP/1.1 are left out anyhow
 			}
 		}

@@ -45,7 +45,8 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	waitUntilAllParked(t)
 	for round := range 3 {
 		for _, h := range clients {
-			if s, body := doRequest(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 || !strings.HasPrefix(body, "Hello") {
+			if s, body := doRequest(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 ||
+				!strings.HasPrefix(body, "Hello") {
 				t.Fatalf("round %d: %d %q", round, s, body)
 			}
 		}
@@ -60,7 +61,9 @@ func TestParkedTunnelsKeepState(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHelloPods()
 	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
-		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{MaxRequestsPerConnection: wrapperspb.UInt32(2), MaxHeadersCount: wrapperspb.UInt32(5)}
+		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{
+			MaxRequestsPerConnection: wrapperspb.UInt32(2), MaxHeadersCount: wrapperspb.UInt32(5),
+		}
 	}))
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newClient("sleep")

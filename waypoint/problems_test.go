@@ -21,11 +21,14 @@ func (m *testMesh) waitForProblem(t *testing.T, log *syncBuffer, kind problems.K
 	t.Helper()
 	testutil.Eventually(t, string(kind), func() error {
 		all := m.server.Problems().Current()
-		i := slices.IndexFunc(all, func(p problems.Problem) bool { return p.Kind == kind && strings.Contains(p.Reason, reason) })
+		i := slices.IndexFunc(all, func(p problems.Problem) bool {
+			return p.Kind == kind && strings.Contains(p.Reason, reason)
+		})
 		if i < 0 || all[i].Since.IsZero() || time.Since(all[i].Since) > time.Minute {
 			return fmt.Errorf("%+v", all)
 		}
-		if line := m.metricLine(`waypoint_problems{problem="` + string(kind) + `"}`); line == "" || strings.HasSuffix(line, " 0") {
+		if line := m.metricLine(`waypoint_problems{problem="` + string(kind) + `"}`); line == "" ||
+			strings.HasSuffix(line, " 0") {
 			return fmt.Errorf("metric %q", line)
 		}
 		if !strings.Contains(log.String(), "problem="+string(kind)+` why="`) {

@@ -116,7 +116,9 @@ func TestWebSocketUpgrade(t *testing.T) {
 			fmt.Fprint(c, "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n")
 			return
 		}
-		fmt.Fprint(c, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: a\r\n\r\n")
+		fmt.Fprint(c,
+			"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: "+
+				"Upgrade\r\nSec-WebSocket-Accept: a\r\n\r\n")
 		_, _ = io.Copy(c, r)
 		_ = c.Close()
 		close(left)
@@ -126,12 +128,15 @@ func TestWebSocketUpgrade(t *testing.T) {
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	conn, err := m.newClient("sleep").openTunnel(httpVIP)
 	testutil.NoError(t, err)
-	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: helloworld:5000\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Key: k\r\n\r\n")
+	fmt.Fprint(conn,
+		"GET /hello HTTP/1.1\r\nHost: helloworld:5000\r\nConnection: Upgrade\r\nUpgrade: "+
+			"websocket\r\nSec-WebSocket-Key: k\r\n\r\n")
 	r := bufio.NewReader(conn)
 	resp, err := http.ReadResponse(r, nil)
 	testutil.NoError(t, err)
 	_ = resp.Body.Close() // a 101 has none
-	if resp.StatusCode != http.StatusSwitchingProtocols || resp.Header.Get("Upgrade") != "websocket" || resp.Header.Get("Sec-Websocket-Accept") != "a" {
+	if resp.StatusCode != http.StatusSwitchingProtocols || resp.Header.Get("Upgrade") != "websocket" ||
+		resp.Header.Get("Sec-Websocket-Accept") != "a" {
 		t.Fatalf("%d %v", resp.StatusCode, resp.Header)
 	}
 	for i := range 5 {
@@ -205,8 +210,10 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		for _, v := range h.GetRouteConfig().GetVirtualHosts() {
 			for _, r := range v.GetRoutes() {
-				r.Action = &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: http.StatusNoContent,
-					Body: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: "a body"}}}}
+				r.Action = &routev3.Route_DirectResponse{
+					DirectResponse: &routev3.DirectResponseAction{Status: http.StatusNoContent,
+						Body: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: "a body"}}},
+				}
 			}
 		}
 	}))
@@ -217,7 +224,8 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 		testutil.NoError(t, err)
 		b, err := io.ReadAll(resp.Body)
 		_ = resp.Body.Close() // read to its end
-		if err != nil || resp.StatusCode != http.StatusNoContent || len(b) > 0 || resp.Header.Get("Content-Length") != "" {
+		if err != nil || resp.StatusCode != http.StatusNoContent || len(b) > 0 ||
+			resp.Header.Get("Content-Length") != "" {
 			t.Errorf("%s: %d %q %v %v", name, resp.StatusCode, b, resp.Header, err)
 		}
 	}
@@ -264,7 +272,8 @@ func TestUpstreamPooling(t *testing.T) {
 		}
 	}
 	if p.tunnelCount.Load() != 1 || p.connectionCount.Load() != 1 {
-		t.Errorf("%d tunnels on %d connections for 50 requests one after the other", p.tunnelCount.Load(), p.connectionCount.Load())
+		t.Errorf("%d tunnels on %d connections for 50 requests one after the other", p.tunnelCount.Load(),
+			p.connectionCount.Load())
 	}
 	var failed atomic.Int64
 	done := make(chan struct{})

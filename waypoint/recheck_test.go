@@ -62,14 +62,18 @@ func extAuthzFilter() *httpauthzv3.ExtAuthz {
 	return &httpauthzv3.ExtAuthz{
 		TransportApiVersion: corev3.ApiVersion_V3,
 		Services: &httpauthzv3.ExtAuthz_GrpcService{GrpcService: &corev3.GrpcService{
-			Timeout:         durationpb.New(600 * time.Second),
-			TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "authorizer"}},
+			Timeout: durationpb.New(600 * time.Second),
+			TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+				EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "authorizer"},
+			},
 		}},
 	}
 }
 
 func luaScript(source string) *luav3.Lua {
-	return &luav3.Lua{DefaultSourceCode: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: source}}}
+	return &luav3.Lua{
+		DefaultSourceCode: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: source}},
+	}
 }
 
 // unrelatedRoute adds a route that no request in these tests matches.
@@ -80,7 +84,9 @@ func withUnrelatedRoute() func(*listenerv3.Listener) {
 // denyTCP denies all connections to the TCP port.
 func denyTCP(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
-		i := slices.IndexFunc(l.GetFilterChains(), func(c *listenerv3.FilterChain) bool { return c.GetName() == tcpServiceCluster })
+		i := slices.IndexFunc(l.GetFilterChains(), func(c *listenerv3.FilterChain) bool {
+			return c.GetName() == tcpServiceCluster
+		})
 		denyConnections(t)(&listenerv3.Listener{FilterChains: l.GetFilterChains()[i : i+1]})
 	}
 }
@@ -106,9 +112,11 @@ func TestSentRequestKeepsItsResponse(t *testing.T) {
 	redirect := &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{
 		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT, HostRedirect: "other"}}}
 	for name, edit := range map[string]func(*listenerv3.Listener){
-		"a redirect":            editHTTP(routeEdit("/hello/order", redirect)),
-		"a DENY policy":         denyRequests(t, "/hello/order"),
-		"no route":              editHTTP(func(h *hcmv3.HttpConnectionManager) { h.GetRouteConfig().VirtualHosts = nil }),
+		"a redirect":    editHTTP(routeEdit("/hello/order", redirect)),
+		"a DENY policy": denyRequests(t, "/hello/order"),
+		"no route": editHTTP(func(h *hcmv3.HttpConnectionManager) {
+			h.GetRouteConfig().VirtualHosts = nil
+		}),
 		"no Service":            withoutService(t),
 		"an unsupported filter": editHTTP(httpFilterEdit(emptyTypedStruct("example.com.Filter"))),
 	} {
@@ -128,7 +136,8 @@ func TestSentRequestKeepsItsResponse(t *testing.T) {
 				m.pushAndWait(t, func() { m.editMainListener(edit) })
 				m.server.Recheck()
 			}()
-			status, body := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "POST", "http://helloworld/hello/order", "one piano")
+			status, body := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "POST",
+				"http://helloworld/hello/order", "one piano")
 			if status != 200 || body != "ordered" {
 				t.Errorf("got %d %q, want the upstream's response", status, body)
 			}
@@ -156,7 +165,8 @@ func TestPushDuringAuthorization(t *testing.T) {
 				}
 			})
 			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-			status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "POST", "http://helloworld/hello/pay", "signed")
+			status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "POST",
+				"http://helloworld/hello/pay", "signed")
 			if status != c.want || calls.Load() != 1 {
 				t.Errorf("got %d after %d calls to the service, want %d after 1", status, calls.Load(), c.want)
 			}
@@ -310,7 +320,9 @@ func TestRejectedClientIsDrained(t *testing.T) {
 			var tls tlsv3.DownstreamTlsContext
 			testutil.NoError(t, config.UnmarshalTo(&tls))
 			validation := tls.GetCommonTlsContext().GetCombinedValidationContext().GetDefaultValidationContext()
-			validation.GetMatchTypedSubjectAltNames()[0].Matcher.MatchPattern = &matcherv3.StringMatcher_Suffix{Suffix: "/sa/sleep"}
+			validation.GetMatchTypedSubjectAltNames()[0].Matcher.MatchPattern = &matcherv3.StringMatcher_Suffix{
+				Suffix: "/sa/sleep",
+			}
 			testutil.NoError(t, config.MarshalFrom(&tls))
 		})
 	})

@@ -16,9 +16,10 @@ import (
 // A Telemetry resource may label metrics with what the node says of itself.
 func TestMetricLabelsUseNodeAttributes(t *testing.T) {
 	r := waypoint.NewRegistry(&corev3.Node{Id: "waypoint~1"}, metrics.MeshOptions{}, nil)
-	chain, unsupportedFields := r.Mesh.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
-		{Name: "requests_total", Dimensions: map[string]string{"node": "node.id"}},
-	}})
+	chain, unsupportedFields := r.Mesh.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY,
+		Metrics: []*stats.MetricConfig{
+			{Name: "requests_total", Dimensions: map[string]string{"node": "node.id"}},
+		}})
 	if len(unsupportedFields) > 0 {
 		t.Fatal(unsupportedFields)
 	}

@@ -65,21 +65,31 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 	logFile := filepath.Join(t.TempDir(), "access.log")
 	m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		zipkin, err := anypb.New(&tracev3.ZipkinConfig{CollectorCluster: "zipkin", CollectorEndpoint: "/api/v2/spans",
-			CollectorEndpointVersion: tracev3.ZipkinConfig_HTTP_JSON, TraceId_128Bit: true, CollectorHostname: "zipkin.test:9411"})
+			CollectorEndpointVersion: tracev3.ZipkinConfig_HTTP_JSON, TraceId_128Bit: true,
+			CollectorHostname: "zipkin.test:9411"})
 		testutil.NoError(t, err)
-		h.Tracing.Provider = &tracev3.Tracing_Http{Name: "envoy.tracers.zipkin", ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: zipkin}}
+		h.Tracing.Provider = &tracev3.Tracing_Http{
+			Name: "envoy.tracers.zipkin", ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: zipkin},
+		}
 		h.Tracing.RandomSampling = &typev3.Percent{Value: 100}
 		file, err := anypb.New(&filev3.FileAccessLog{Path: logFile, AccessLogFormat: &filev3.FileAccessLog_LogFormat{
 			LogFormat: &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
-				TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: istioAccessLogFormat}}}}}})
+				TextFormatSource: &corev3.DataSource{
+					Specifier: &corev3.DataSource_InlineString{InlineString: istioAccessLogFormat},
+				}}}}})
 		testutil.NoError(t, err)
-		h.AccessLog = []*accesslogv3.AccessLog{{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file}}}
+		h.AccessLog = []*accesslogv3.AccessLog{
+			{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file}},
+		}
 	}))
-	m.ads.set("zipkin", &clusterv3.Cluster{Name: "zipkin", ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
-		LoadAssignment: newLoadAssignment("zipkin", "10.9.9.9", 9411)})
+	m.ads.set("zipkin", &clusterv3.Cluster{Name: "zipkin",
+		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
+		LoadAssignment:       newLoadAssignment("zipkin", "10.9.9.9", 9411)})
 	m.startPlainPod("10.9.9.9:9411", collector)
-	m.ads.setRaw("c//Pod/default/sleep", workloadTypeURL, encodeWorkload("c//Pod/default/sleep", "sleep", "default", "sleep", "sleep", "latest", 127, 0, 0, 1))
-	m.ads.setRaw("c//Pod/default/hw", workloadTypeURL, encodeWorkload("c//Pod/default/hw", "helloworld-v1", "default", "helloworld", "helloworld", "v1", 10, 244, 0, 2))
+	m.ads.setRaw("c//Pod/default/sleep", workloadTypeURL,
+		encodeWorkload("c//Pod/default/sleep", "sleep", "default", "sleep", "sleep", "latest", 127, 0, 0, 1))
+	m.ads.setRaw("c//Pod/default/hw", workloadTypeURL, encodeWorkload("c//Pod/default/hw", "helloworld-v1", "default",
+		"helloworld", "helloworld", "v1", 10, 244, 0, 2))
 	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
 	m.setEndpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -95,7 +105,8 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 		var b bytes.Buffer
 		testutil.Eventually(t, "two requests that are counted, which is after their answers", func() error {
 			b.Reset()
-			if err := m.server.Registry().WriteProxy(&b); err != nil || strings.Count(b.String(), "\nistio_requests_total{") == 2 {
+			if err := m.server.Registry().WriteProxy(&b); err != nil ||
+				strings.Count(b.String(), "\nistio_requests_total{") == 2 {
 				return err
 			}
 			return errors.New("they are not there")
@@ -111,8 +122,10 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 				}
 				found = true
 				labels := []string{`reporter="waypoint"`, `source_workload="sleep"`, `source_canonical_service="sleep"`,
-					`source_principal="spiffe://cluster.local/ns/default/sa/sleep"`, `destination_service="helloworld.default.svc.cluster.local"`,
-					`destination_service_name="helloworld"`, `destination_service_namespace="default"`, `request_protocol="http"`,
+					`source_principal="spiffe://cluster.local/ns/default/sa/sleep"`,
+					`destination_service="helloworld.default.svc.cluster.local"`,
+					`destination_service_name="helloworld"`, `destination_service_namespace="default"`,
+					`request_protocol="http"`,
 					`connection_security_policy="mutual_tls"`}
 				if want == `response_code="200"` {
 					labels = append(labels, `destination_workload="helloworld-v1"`, `destination_version="v1"`,
@@ -148,7 +161,10 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 				t.Errorf("line %d: %s\nwant %s", i, lines[i], want)
 			}
 		}
-		for _, want := range []string{`"envoy://connect_originate/10.244.0.2:5000" ` + httpCluster, " envoy://internal_client_address/ 10.96.244.186:5000 127.0.0.1:", " - default.hello.0"} {
+		for _, want := range []string{
+			`"envoy://connect_originate/10.244.0.2:5000" ` + httpCluster,
+			" envoy://internal_client_address/ 10.96.244.186:5000 127.0.0.1:", " - default.hello.0",
+		} {
 			if !strings.Contains(lines[0], want) {
 				t.Errorf("no %q in %s", want, lines[0])
 			}
@@ -164,7 +180,8 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 				t.Fatal("no span")
 			}
 			tags, _ := s["tags"].(map[string]any)
-			if s["kind"] != "SERVER" || s["name"] != "helloworld.default.svc.cluster.local:5000/*" || tags["istio.source_workload"] != "sleep" ||
+			if s["kind"] != "SERVER" || s["name"] != "helloworld.default.svc.cluster.local:5000/*" ||
+				tags["istio.source_workload"] != "sleep" ||
 				tags["http.status_code"] != "200" && tags["http.status_code"] != "403" {
 				t.Errorf("%v", s)
 			}
@@ -176,7 +193,8 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 				}
 				hops = append(hops, name)
 			}
-			if want := map[any]string{"200": "tunnel_wait policy pool_wait connect first_byte body", "403": "policy"}[tags["http.status_code"]]; strings.Join(hops, " ") != want {
+			if want := map[any]string{"200": "tunnel_wait policy pool_wait connect first_byte body",
+				"403": "policy"}[tags["http.status_code"]]; strings.Join(hops, " ") != want {
 				t.Errorf("where the time of a %v went: %s", tags["http.status_code"], hops)
 			}
 			authz := fmt.Sprint(tags["authz.policy"], "|", tags["authz.rule"], "|", tags["authz.reason"])
@@ -192,10 +210,14 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 }
 
 // istioFormat is the default text format of Istio's access log.
-const istioAccessLogFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PATH?:PATH)% %PROTOCOL%\" %RESPONSE_CODE% %RESPONSE_FLAGS% " +
-	"%RESPONSE_CODE_DETAILS% %CONNECTION_TERMINATION_DETAILS% \"%UPSTREAM_TRANSPORT_FAILURE_REASON%\" %BYTES_RECEIVED% %BYTES_SENT% " +
-	"%DURATION% %RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)% \"%REQ(X-FORWARDED-FOR)%\" \"%REQ(USER-AGENT)%\" \"%REQ(X-REQUEST-ID)%\" " +
-	"\"%REQ(:AUTHORITY)%\" \"%UPSTREAM_HOST%\" %UPSTREAM_CLUSTER_RAW% %UPSTREAM_LOCAL_ADDRESS% %DOWNSTREAM_LOCAL_ADDRESS% " +
+const istioAccessLogFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PATH?:PATH)% %PROTOCOL%\" " +
+	"%RESPONSE_CODE% %RESPONSE_FLAGS% " +
+	"%RESPONSE_CODE_DETAILS% %CONNECTION_TERMINATION_DETAILS% \"%UPSTREAM_TRANSPORT_FAILURE_REASON%\" " +
+	"%BYTES_RECEIVED% %BYTES_SENT% " +
+	"%DURATION% %RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)% \"%REQ(X-FORWARDED-FOR)%\" \"%REQ(USER-AGENT)%\" " +
+	"\"%REQ(X-REQUEST-ID)%\" " +
+	"\"%REQ(:AUTHORITY)%\" \"%UPSTREAM_HOST%\" %UPSTREAM_CLUSTER_RAW% %UPSTREAM_LOCAL_ADDRESS% " +
+	"%DOWNSTREAM_LOCAL_ADDRESS% " +
 	"%DOWNSTREAM_REMOTE_ADDRESS% %REQUESTED_SERVER_NAME% %ROUTE_NAME%\n"
 
 // TCP sessions are counted, with the bytes that went each way.
@@ -215,7 +237,10 @@ func TestTCPMetrics(t *testing.T) {
 	testutil.Eventually(t, "the session's metrics", func() error {
 		var b bytes.Buffer
 		testutil.NoError(t, m.server.Registry().WriteProxy(&b))
-		for _, name := range []string{"istio_tcp_connections_opened_total", "istio_tcp_connections_closed_total", "istio_tcp_sent_bytes_total", "istio_tcp_received_bytes_total"} {
+		for _, name := range []string{
+			"istio_tcp_connections_opened_total", "istio_tcp_connections_closed_total", "istio_tcp_sent_bytes_total",
+			"istio_tcp_received_bytes_total",
+		} {
 			if !strings.Contains(b.String(), name+"{") {
 				return fmt.Errorf("no %s", name)
 			}

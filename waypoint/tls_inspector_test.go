@@ -30,21 +30,28 @@ import (
 // inspectTLS adds a tls_inspector, as istiod does when a service has a TLS port.
 func withTLSInspector(l *listenerv3.Listener) {
 	a, _ := anypb.New(&tlsinspectorv3.TlsInspector{}) // an empty message
-	l.ListenerFilters = append(l.ListenerFilters, &listenerv3.ListenerFilter{Name: "tls", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: a}})
+	l.ListenerFilters = append(l.ListenerFilters, &listenerv3.ListenerFilter{
+		Name: "tls", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: a},
+	})
 }
 
 // denyName puts a DENY by connection.sni before the chains for TCP.
 func denySNI(t *testing.T, name string) func(*listenerv3.Listener) {
-	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"name": {
-		Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_RequestedServerName{
-			RequestedServerName: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: name}}}}},
-		Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}},
-	}}}})
+	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.",
+		Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"name": {
+			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_RequestedServerName{
+				RequestedServerName: &matcherv3.StringMatcher{
+					MatchPattern: &matcherv3.StringMatcher_Exact{Exact: name},
+				}}}},
+			Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}},
+		}}}})
 	testutil.NoError(t, err)
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
 			if strings.Contains(c.GetName(), "|tcp|") {
-				c.Filters = append([]*listenerv3.Filter{{Name: "deny", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a}}}, c.GetFilters()...)
+				c.Filters = append([]*listenerv3.Filter{
+					{Name: "deny", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a}},
+				}, c.GetFilters()...)
 			}
 		}
 	}
@@ -74,7 +81,8 @@ func clientHelloFor(name string) string {
 	return h.written.String() + "\n"
 }
 
-const sniffedTCPCluster, declaredTCPCluster = "inbound-vip|7000|tcp|helloworld.default.svc.cluster.local", "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
+const sniffedTCPCluster, declaredTCPCluster = "inbound-vip|7000|tcp|helloworld.default.svc.cluster.local",
+	"inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 
 // greeted opens a tunnel to greeter and returns what it says first: "" if it never does.
 func readGreeting(t *testing.T, c *hboneClient, to string) (net.Conn, *bufio.Reader, string) {
@@ -137,7 +145,8 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 	}
 	testutil.Eventually(t, "the log", func() error {
 		b, err := os.ReadFile(log)
-		if got := string(b); err == nil && (strings.Count(got, "open.example\n") != 3 || strings.Count(got, "other.example\n") != 1) {
+		if got := string(b); err == nil &&
+			(strings.Count(got, "open.example\n") != 3 || strings.Count(got, "other.example\n") != 1) {
 			err = fmt.Errorf("%q", got)
 		}
 		return err
@@ -155,7 +164,8 @@ func TestListenerFiltersTimeout(t *testing.T) {
 	if _, _, line := readGreeting(t, c, sniffedVIP); line != "" {
 		t.Errorf("the server was heard: %q", line)
 	}
-	m.editMainListener(withListenerFiltersTimeout(200*time.Millisecond, true), withTLSInspector, denySNI(t, "late.example"))
+	m.editMainListener(withListenerFiltersTimeout(200*time.Millisecond, true), withTLSInspector,
+		denySNI(t, "late.example"))
 	for name, passes := range map[string]bool{"late.example": false, "other.example": true, "": true} {
 		var conn net.Conn
 		var r *bufio.Reader

@@ -63,12 +63,14 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 
 	before := m.server.CompiledConfig().Version
 	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
-		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "my.processor", &extprocv3.ExternalProcessor{})}, h.HttpFilters...)
+		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "my.processor", &extprocv3.ExternalProcessor{})},
+			h.HttpFilters...)
 	}))
 	m.waitForNewConfig(t, before)
 	m.waitForNACK(t, "main_internal", httpChain, "my.processor", "it fails closed")
 	get("/hello", 500)
-	if line := m.metricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChain + `",serves="nobody"}`); line == "" {
+	if line := m.metricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChain +
+		`",serves="nobody"}`); line == "" {
 		t.Error("no metric tells")
 	}
 	testutil.Eventually(t, "the log names it once", func() error {
@@ -78,12 +80,16 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 		return nil
 	})
 
-	secret := &rbacv3.Principal{Identifier: &rbacv3.Principal_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{
-		Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "/hello/secret"}}}}}}
+	secret := &rbacv3.Principal{
+		Identifier: &rbacv3.Principal_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{
+			Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "/hello/secret"}}}}},
+	}
 	before = m.server.CompiledConfig().Version
 	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
-		h.HttpFilters[0] = httpFilter(t, "new.deny", &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"p": {
-			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: []*rbacv3.Principal{secret}}}}})
+		h.HttpFilters[0] = httpFilter(t, "new.deny",
+			&httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"p": {
+				Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+				Principals:  []*rbacv3.Principal{secret}}}}})
 		h.GetRouteConfig().VirtualHosts[0].Routes[0].Match = &routev3.RouteMatch{
 			PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "(["}}}
 	}))
@@ -91,7 +97,8 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	m.waitForNACK(t, httpChain, "regex", "last valid")
 	get("/hello", 200)
 	get("/hello/secret", 403)
-	series := `waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChain + `",serves="last_good"}`
+	series := `waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChain +
+		`",serves="last_good"}`
 	if line := m.metricLine(series); line == "" {
 		t.Error("no metric tells")
 	}
@@ -100,7 +107,9 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	}
 
 	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
-		h.GetRouteConfig().VirtualHosts[0].Routes[0].Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Path{Path: "/moved"}}
+		h.GetRouteConfig().VirtualHosts[0].Routes[0].Match = &routev3.RouteMatch{
+			PathSpecifier: &routev3.RouteMatch_Path{Path: "/moved"},
+		}
 	}))
 	testutil.Eventually(t, "the mistake is taken back", func() error {
 		if line := m.metricLine(`waypoint_config_behind{serves="last_good"}`); !strings.HasSuffix(line, " 0") {
@@ -130,10 +139,18 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 	client := m.newClient("sleep").http1Client(httpVIP)
 	discovered := func(name string) func(*listenerv3.Listener) {
 		return editHTTP(func(h *hcmv3.HttpConnectionManager) {
-			h.HttpFilters = append([]*hcmv3.HttpFilter{{Name: name, ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: &corev3.ExtensionConfigSource{
-				ConfigSource: &corev3.ConfigSource{ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}}},
-				TypeUrls:     []string{"type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC"},
-			}}}}, h.HttpFilters...)
+			h.HttpFilters = append([]*hcmv3.HttpFilter{
+				{
+					Name: name, ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{
+						ConfigDiscovery: &corev3.ExtensionConfigSource{
+							ConfigSource: &corev3.ConfigSource{
+								ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
+							},
+							TypeUrls: []string{"type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC"},
+						},
+					},
+				},
+			}, h.HttpFilters...)
 		})
 	}
 	get := func() int { s, _ := doRequest(t, client, "GET", "http://helloworld:5000/hello", ""); return s }
@@ -150,7 +167,9 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 		}
 		return nil
 	}
-	m.ads.set("comes", &corev3.TypedExtensionConfig{Name: "comes", TypedConfig: httpFilter(t, "comes", &httprbacv3.RBAC{}).GetTypedConfig()})
+	m.ads.set("comes", &corev3.TypedExtensionConfig{
+		Name: "comes", TypedConfig: httpFilter(t, "comes", &httprbacv3.RBAC{}).GetTypedConfig(),
+	})
 	testutil.Eventually(t, "the extension config", warm)
 	if s := get(); s != 200 {
 		t.Errorf("%d after it has come", s)

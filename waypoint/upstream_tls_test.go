@@ -89,14 +89,18 @@ func (m *testMesh) originateTLS(cluster string, edit func(*tlsv3.UpstreamTlsCont
 	var outer internalv3.InternalUpstreamTransport
 	testutil.NoError(m.t, c.GetTransportSocket().GetTypedConfig().UnmarshalTo(&outer))
 	o := &tlsv3.UpstreamTlsContext{CommonTlsContext: &tlsv3.CommonTlsContext{
-		ValidationContextType: &tlsv3.CommonTlsContext_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{
-			TrustedCa: &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: m.ca.PEM()}}}}}}
+		ValidationContextType: &tlsv3.CommonTlsContext_ValidationContext{
+			ValidationContext: &tlsv3.CertificateValidationContext{
+				TrustedCa: &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: m.ca.PEM()}}},
+		}}}
 	if edit != nil {
 		edit(o)
 	}
 	a, err := anypb.New(o)
 	testutil.NoError(m.t, err)
-	outer.TransportSocket = &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a}}
+	outer.TransportSocket = &corev3.TransportSocket{
+		Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a},
+	}
 	a, err = anypb.New(&outer)
 	testutil.NoError(m.t, err)
 	c.TransportSocket.ConfigType = &corev3.TransportSocket_TypedConfig{TypedConfig: a}
@@ -144,13 +148,14 @@ func startLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (stop func(
 // ends.
 func TestEnablingTLSUnderLoad(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
-	plain := m.startTLSPod("spiffe://cluster.local/ns/default/sa/helloworld", true, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get("Upgrade") != "" {
-			serveEndlessEcho(w, r)
-			return
-		}
-		time.Sleep(time.Millisecond)
-	}))
+	plain := m.startTLSPod("spiffe://cluster.local/ns/default/sa/helloworld", true,
+		http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("Upgrade") != "" {
+				serveEndlessEcho(w, r)
+				return
+			}
+			time.Sleep(time.Millisecond)
+		}))
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newClient("sleep")
 	ws := c.openWebSocket(t, "/hello")
@@ -196,12 +201,13 @@ func TestEnablingTLSEndsPlaintextSessions(t *testing.T) {
 func TestNewSANCheckDiscardsConnections(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	var fooled atomic.Int64
-	m.startTLSPod("spiffe://cluster.local/ns/default/sa/impostor", false, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		if r.Header.Get("after") != "" {
-			fooled.Add(1)
-		}
-		time.Sleep(time.Millisecond)
-	}))
+	m.startTLSPod("spiffe://cluster.local/ns/default/sa/impostor", false,
+		http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("after") != "" {
+				fooled.Add(1)
+			}
+			time.Sleep(time.Millisecond)
+		}))
 	m.originateTLS(httpCluster, nil)
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newClient("sleep")
@@ -211,7 +217,11 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 		m.originateTLS(httpCluster, func(o *tlsv3.UpstreamTlsContext) {
 			o.GetCommonTlsContext().GetValidationContext().MatchTypedSubjectAltNames = []*tlsv3.SubjectAltNameMatcher{{
 				SanType: tlsv3.SubjectAltNameMatcher_URI,
-				Matcher: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "spiffe://cluster.local/ns/default/sa/helloworld"}}}}
+				Matcher: &matcherv3.StringMatcher{
+					MatchPattern: &matcherv3.StringMatcher_Exact{
+						Exact: "spiffe://cluster.local/ns/default/sa/helloworld",
+					},
+				}}}
 		})
 	})
 	afterPush.Store(true)
@@ -230,18 +240,25 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 // A client certificate that istiod takes back stays in use while the configuration names it: a review of istiod's rights may have failed for a moment.
 func TestRemovedSecretStaysInUse(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
-	m.startTLSPod("spiffe://cluster.local/ns/default/sa/helloworld", true, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Connection", "close") // each request needs the certificate
-	}))
+	m.startTLSPod("spiffe://cluster.local/ns/default/sa/helloworld", true,
+		http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Connection", "close") // each request needs the certificate
+		}))
 	const name = "kubernetes://client"
 	cert, key := m.issueCert("spiffe://cluster.local/ns/default/sa/client", time.Hour)
 	inline := func(b []byte) *corev3.DataSource {
 		return &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: b}}
 	}
-	m.ads.set(name, &tlsv3.Secret{Name: name, Type: &tlsv3.Secret_TlsCertificate{TlsCertificate: &tlsv3.TlsCertificate{CertificateChain: inline(cert), PrivateKey: inline(key)}}})
+	m.ads.set(name, &tlsv3.Secret{
+		Name: name, Type: &tlsv3.Secret_TlsCertificate{
+			TlsCertificate: &tlsv3.TlsCertificate{CertificateChain: inline(cert), PrivateKey: inline(key)},
+		},
+	})
 	m.originateTLS(httpCluster, func(o *tlsv3.UpstreamTlsContext) {
-		o.CommonTlsContext.TlsCertificateSdsSecretConfigs = []*tlsv3.SdsSecretConfig{{Name: name, SdsConfig: &corev3.ConfigSource{
-			ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}}}}}
+		o.CommonTlsContext.TlsCertificateSdsSecretConfigs = []*tlsv3.SdsSecretConfig{
+			{Name: name, SdsConfig: &corev3.ConfigSource{
+				ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}}}},
+		}
 	})
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	h := m.newClient("sleep").http1Client(httpVIP)

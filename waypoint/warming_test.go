@@ -45,7 +45,8 @@ func TestModuleDelaysOnlyItsService(t *testing.T) {
 	if len(m.server.CompiledConfig().WarmingChains) != 1 {
 		t.Error("the policy took effect only after the wait for the module")
 	}
-	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET", "http://helloworld/hello", ""); status != 200 {
+	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET", "http://helloworld/hello",
+		""); status != 200 {
 		t.Errorf("the warming Service returned %d, want 200", status)
 	}
 }
@@ -91,8 +92,10 @@ func TestDeletedExtensionIsForgotten(t *testing.T) {
 	withScript := editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{{Name: "ext", ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{
 			ConfigDiscovery: &corev3.ExtensionConfigSource{
-				ConfigSource: &corev3.ConfigSource{ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}}},
-				TypeUrls:     []string{"type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"},
+				ConfigSource: &corev3.ConfigSource{
+					ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
+				},
+				TypeUrls: []string{"type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"},
 			}}}}, h.HttpFilters...)
 	})
 	m := newSampleMesh(t, withoutPolicy, withScript)

@@ -25,10 +25,14 @@ import (
 // withPlugin adds a filter whose configuration comes by itself (ECDS), as istiod adds plugins.
 func withPlugin(l *listenerv3.Listener) {
 	editHTTP(func(h *hcmv3.HttpConnectionManager) {
-		h.HttpFilters = append([]*hcmv3.HttpFilter{{Name: "ext", ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: &corev3.ExtensionConfigSource{
-			ConfigSource: &corev3.ConfigSource{ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}}},
-			TypeUrls:     []string{"type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm"},
-		}}}}, h.HttpFilters...)
+		h.HttpFilters = append([]*hcmv3.HttpFilter{
+			{Name: "ext", ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: &corev3.ExtensionConfigSource{
+				ConfigSource: &corev3.ConfigSource{
+					ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
+				},
+				TypeUrls: []string{"type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm"},
+			}}},
+		}, h.HttpFilters...)
 	})(l)
 }
 
@@ -37,9 +41,16 @@ func (m *testMesh) pushPlugin(url, greeting string) {
 	m.t.Helper()
 	config, err := anypb.New(wrapperspb.String(greeting))
 	testutil.NoError(m.t, err)
-	plugin, err := anypb.New(&wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{Name: "p", Configuration: config, Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
-		Code: &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{HttpUri: &corev3.HttpUri{Uri: url}}}},
-	}}}})
+	plugin, err := anypb.New(&wasmhttpv3.Wasm{
+		Config: &wasmv3.PluginConfig{Name: "p", Configuration: config,
+			Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
+				Code: &corev3.AsyncDataSource{
+					Specifier: &corev3.AsyncDataSource_Remote{
+						Remote: &corev3.RemoteDataSource{HttpUri: &corev3.HttpUri{Uri: url}},
+					},
+				},
+			}}},
+	})
 	testutil.NoError(m.t, err)
 	m.ads.set("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 }
@@ -59,7 +70,8 @@ func TestStartWithUnavailableRegistry(t *testing.T) {
 	if took := time.Since(began); took > 25*time.Second {
 		t.Errorf("ready after %s", took)
 	}
-	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), http.MethodGet, "http://"+httpVIP+"/hello/world", ""); status != http.StatusInternalServerError {
+	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), http.MethodGet,
+		"http://"+httpVIP+"/hello/world", ""); status != http.StatusInternalServerError {
 		t.Errorf("got status %d without the plugin, want 500", status)
 	}
 }
@@ -148,8 +160,15 @@ func TestSlowPluginDownloadKeepsServing(t *testing.T) {
 // The pull secret of a Wasm plugin's image comes with the plugin. What is kept of the configuration, and shown on the admin port, has only a name for it.
 func TestPullSecretIsRedacted(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, withPlugin)
-	plugin, err := anypb.New(&wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{Name: "p", FailurePolicy: wasmv3.FailurePolicy_FAIL_OPEN, Vm: &wasmv3.PluginConfig_VmConfig{
-		VmConfig: &wasmv3.VmConfig{EnvironmentVariables: &wasmv3.EnvironmentVariables{KeyValues: map[string]string{"ISTIO_META_WASM_IMAGE_PULL_SECRET": "open sesame"}}}}}})
+	plugin, err := anypb.New(&wasmhttpv3.Wasm{
+		Config: &wasmv3.PluginConfig{Name: "p", FailurePolicy: wasmv3.FailurePolicy_FAIL_OPEN,
+			Vm: &wasmv3.PluginConfig_VmConfig{
+				VmConfig: &wasmv3.VmConfig{
+					EnvironmentVariables: &wasmv3.EnvironmentVariables{
+						KeyValues: map[string]string{"ISTIO_META_WASM_IMAGE_PULL_SECRET": "open sesame"},
+					},
+				}}},
+	})
 	testutil.NoError(t, err)
 	m.ads.set("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

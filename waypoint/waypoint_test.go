@@ -119,7 +119,9 @@ func withoutPolicy(l *listenerv3.Listener) {
 
 func helloHandler(version string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		for _, h := range []string{"X-Request-Id", "X-Forwarded-Proto", "X-Forwarded-For", "X-Forwarded-Client-Cert", "X-Envoy-Original-Path"} {
+		for _, h := range []string{
+			"X-Request-Id", "X-Forwarded-Proto", "X-Forwarded-For", "X-Forwarded-Client-Cert", "X-Envoy-Original-Path",
+		} {
 			w.Header().Set("Seen-"+h, r.Header.Get(h))
 		}
 		fmt.Fprintf(w, "Hello version: %s, %s %s\n", version, r.Method, r.URL)
@@ -149,7 +151,8 @@ func TestGetOnlyPolicy(t *testing.T) {
 		t.Errorf("both versions answer: %v", seen)
 	}
 	for _, method := range []string{"POST", "PUT", "DELETE", "PATCH", "OPTIONS"} {
-		if status, body := doRequest(t, c, method, "http://helloworld:5000/hello", "x"); status != 403 || body != "RBAC: access denied" {
+		if status, body := doRequest(t, c, method, "http://helloworld:5000/hello", "x"); status != 403 ||
+			body != "RBAC: access denied" {
 			t.Errorf("%s: %d %q", method, status, body)
 		}
 	}
@@ -184,8 +187,10 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 	if !strings.HasSuffix(string(body), "GET /hello/b?q=1\n") {
 		t.Errorf("the path is normalised: %q", body)
 	}
-	for h, want := range map[string]string{"Server": "istio-envoy", "Seen-X-Forwarded-Proto": "http", "Seen-X-Forwarded-For": "",
-		"Seen-X-Forwarded-Client-Cert": "", "Seen-X-Envoy-Original-Path": "", "X-Envoy-Decorator-Operation": "helloworld.default.svc.cluster.local:5000/*"} {
+	for h, want := range map[string]string{"Server": "istio-envoy", "Seen-X-Forwarded-Proto": "http",
+		"Seen-X-Forwarded-For":         "",
+		"Seen-X-Forwarded-Client-Cert": "", "Seen-X-Envoy-Original-Path": "",
+		"X-Envoy-Decorator-Operation": "helloworld.default.svc.cluster.local:5000/*"} {
 		if got := resp.Header.Get(h); got != want {
 			t.Errorf("%s: %q, want %q", h, got, want)
 		}
@@ -202,7 +207,9 @@ func TestConnectToUnknownDestination(t *testing.T) {
 	m := newSampleMesh(t)
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newClient("sleep")
-	for _, authority := range []string{"10.1.2.3:5000", "helloworld.default.svc:5000", "10.1.2.3", "10.1.2.3:http", "[::ffff:10.96.244.186]:5000"} {
+	for _, authority := range []string{
+		"10.1.2.3:5000", "helloworld.default.svc:5000", "10.1.2.3", "10.1.2.3:http", "[::ffff:10.96.244.186]:5000",
+	} {
 		_, err := c.openTunnel(authority)
 		var status *hbone.StatusError
 		if !errors.As(err, &status) || status.Status != 503 {
@@ -325,10 +332,12 @@ func TestSniffedPort(t *testing.T) {
 	}
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newClient("sleep")
-	if status, body := doRequest(t, c.http1Client(sniffedVIP), "GET", "http://helloworld:7000/x", ""); status != 200 || !strings.Contains(body, "GET /x") {
+	if status, body := doRequest(t, c.http1Client(sniffedVIP), "GET", "http://helloworld:7000/x", ""); status != 200 ||
+		!strings.Contains(body, "GET /x") {
 		t.Errorf("HTTP/1.1: %d %q", status, body)
 	}
-	if status, body := doRequest(t, c.http2Client(sniffedVIP), "GET", "http://helloworld:7000/x", ""); status != 200 || !strings.Contains(body, "GET /x") {
+	if status, body := doRequest(t, c.http2Client(sniffedVIP), "GET", "http://helloworld:7000/x", ""); status != 200 ||
+		!strings.Contains(body, "GET /x") {
 		t.Errorf("HTTP/2: %d %q", status, body)
 	}
 	for range 4 {
@@ -406,7 +415,8 @@ func TestLargeBodies(t *testing.T) {
 	testutil.NoError(t, err)
 	want := fmt.Sprintf("%d %x", size, sum.Sum(nil))
 	for range 2 {
-		resp, err := c.Post("http://helloworld:5000/hello", "application/octet-stream", io.LimitReader(patternReader{}, size))
+		resp, err := c.Post("http://helloworld:5000/hello", "application/octet-stream",
+			io.LimitReader(patternReader{}, size))
 		testutil.NoError(t, err)
 		got, err := io.ReadAll(resp.Body)
 		testutil.NoError(t, err)

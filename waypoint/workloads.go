@@ -66,7 +66,9 @@ func (t *peerResolver) peerForEndpoint(ep *compiled.Endpoint, info *hbone.PeerIn
 	if ep.Workload == "" {
 		return nil
 	}
-	return t.loadOrParse(hbone.PeerInfo{Baggage: ep.Workload}, func() *telemetry.Peer { return parseWorkloadMetadata(ep.Workload) })
+	return t.loadOrParse(hbone.PeerInfo{Baggage: ep.Workload}, func() *telemetry.Peer {
+		return parseWorkloadMetadata(ep.Workload)
+	})
 }
 
 // told returns the same pointer for the same words.
@@ -84,7 +86,10 @@ func parseWorkloadMetadata(s string) *telemetry.Peer {
 	if len(parts) < 5 {
 		return nil
 	}
-	p := &telemetry.Peer{Workload: parts[0], Namespace: parts[1], CanonicalService: parts[2], CanonicalRevision: parts[3], Cluster: parts[4]}
+	p := &telemetry.Peer{
+		Workload: parts[0], Namespace: parts[1], CanonicalService: parts[2], CanonicalRevision: parts[3],
+		Cluster: parts[4],
+	}
 	if p.CanonicalService != "" && p.CanonicalRevision == "" {
 		p.CanonicalRevision = "latest" // istiod leaves it out
 	}

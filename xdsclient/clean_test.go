@@ -24,7 +24,11 @@ func TestCleanRemovesSecrets(t *testing.T) {
 	m.connect()
 	m.takeRequests()
 	send := func(value string) *Update {
-		return m.receive(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Resources: []*discoveryv3.Resource{{Name: "a", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: []byte(value)}}}})
+		return m.receive(&discoveryv3.DeltaDiscoveryResponse{
+			TypeUrl: TypeCluster, Resources: []*discoveryv3.Resource{
+				{Name: "a", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: []byte(value)}},
+			},
+		})
 	}
 	u := send("plain secret 1")
 	if got := string(u.Changed[0].Value); got != "plain " {

@@ -15,7 +15,8 @@ import (
 
 func TestNewRejectsInvalidConfig(t *testing.T) {
 	good := Config{
-		Target: "istiod:15012", Node: &corev3.Node{Id: "n"}, RootCAs: func() (*x509.CertPool, error) { return x509.NewCertPool(), nil },
+		Target: "istiod:15012", Node: &corev3.Node{Id: "n"},
+		RootCAs: func() (*x509.CertPool, error) { return x509.NewCertPool(), nil },
 	}
 	if _, err := New(good, &recordingHandler{}); err != nil {
 		t.Fatal(err)
@@ -37,7 +38,10 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 
 func TestBackoffDelayRange(t *testing.T) {
 	b := Backoff{}.withDefaults()
-	for n, whole := range []time.Duration{500 * time.Millisecond, time.Second, 2 * time.Second, 4 * time.Second, 8 * time.Second, 16 * time.Second, 30 * time.Second, 30 * time.Second} {
+	for n, whole := range []time.Duration{
+		500 * time.Millisecond, time.Second, 2 * time.Second, 4 * time.Second, 8 * time.Second, 16 * time.Second,
+		30 * time.Second, 30 * time.Second,
+	} {
 		if low, high := b.delay(n, 0), b.delay(n, 1); low != whole/2 || high != whole {
 			t.Errorf("wait(%d) is in [%v, %v], want [%v, %v]", n, low, high, whole/2, whole)
 		}
@@ -94,7 +98,8 @@ func TestErrorDetailIsBounded(t *testing.T) {
 	if !strings.HasPrefix(got, "Error adding/updating listener(s) r0: f: ") || !strings.HasSuffix(got, " more") {
 		t.Errorf("%q … %q", got[:60], got[len(got)-20:])
 	}
-	if got := errorDetail("type.googleapis.com/a.b.Thing", []Rejection{{Name: "x", Reason: "bad"}}).GetMessage(); got != "Error adding/updating Thing(s) x: bad" {
+	if got := errorDetail("type.googleapis.com/a.b.Thing",
+		[]Rejection{{Name: "x", Reason: "bad"}}).GetMessage(); got != "Error adding/updating Thing(s) x: bad" {
 		t.Errorf("%q", got)
 	}
 }
@@ -158,8 +163,12 @@ func TestKeepaliveParams(t *testing.T) {
 	for _, c := range []struct {
 		config        Config
 		time, timeout time.Duration
-	}{{Config{}, 30 * time.Second, 10 * time.Second}, {Config{Keepalive: 5 * time.Minute, KeepaliveTimeout: time.Minute}, 5 * time.Minute, time.Minute}} {
-		if got := c.config.keepaliveParams(); got.Time != c.time || got.Timeout != c.timeout || got.PermitWithoutStream {
+	}{
+		{Config{}, 30 * time.Second, 10 * time.Second},
+		{Config{Keepalive: 5 * time.Minute, KeepaliveTimeout: time.Minute}, 5 * time.Minute, time.Minute},
+	} {
+		if got := c.config.keepaliveParams(); got.Time != c.time || got.Timeout != c.timeout ||
+			got.PermitWithoutStream {
 			t.Errorf("%+v", got)
 		}
 	}

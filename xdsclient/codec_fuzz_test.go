@@ -10,7 +10,9 @@ import (
 
 // FuzzDecodeResponse: the decoder for large responses takes what proto.Unmarshal takes, and makes the same of it.
 func FuzzDecodeResponse(f *testing.F) {
-	for _, r := range []*discoveryv3.DeltaDiscoveryResponse{responseWithValueSizes(), responseWithValueSizes(5), responseWithValueSizes(0, 20, 3)} {
+	for _, r := range []*discoveryv3.DeltaDiscoveryResponse{
+		responseWithValueSizes(), responseWithValueSizes(5), responseWithValueSizes(0, 20, 3),
+	} {
 		raw, err := proto.Marshal(r)
 		if err != nil {
 			f.Fatal(err)

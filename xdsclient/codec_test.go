@@ -31,8 +31,13 @@ func responseWithValueSizes(sizes ...int) *discoveryv3.DeltaDiscoveryResponse {
 func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 	var cases [][]byte
 	for _, r := range []*discoveryv3.DeltaDiscoveryResponse{
-		{}, responseWithValueSizes(), responseWithValueSizes(0), responseWithValueSizes(3000), responseWithValueSizes(10, 3000, 20), responseWithValueSizes(3000, 3000), responseWithValueSizes(1, 2, 3),
-		{Resources: []*discoveryv3.Resource{{Name: "no resource at all, and yet the longest field of the message by far"}}},
+		{}, responseWithValueSizes(), responseWithValueSizes(0), responseWithValueSizes(3000),
+		responseWithValueSizes(10, 3000, 20), responseWithValueSizes(3000, 3000), responseWithValueSizes(1, 2, 3),
+		{
+			Resources: []*discoveryv3.Resource{
+				{Name: "no resource at all, and yet the longest field of the message by far"},
+			},
+		},
 	} {
 		raw, err := proto.Marshal(r)
 		if err != nil {
@@ -58,7 +63,9 @@ func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 		}
 	}
 	// A resource in two parts is merged.
-	one, err := proto.Marshal(&discoveryv3.Resource{Name: "m", Resource: &anypb.Any{TypeUrl: "t", Value: bytes.Repeat([]byte("v"), 999)}})
+	one, err := proto.Marshal(&discoveryv3.Resource{
+		Name: "m", Resource: &anypb.Any{TypeUrl: "t", Value: bytes.Repeat([]byte("v"), 999)},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +73,8 @@ func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cases = append(cases, protowire.AppendBytes(protowire.AppendTag(nil, resourcesField, protowire.BytesType), append(one, other...)))
+	cases = append(cases,
+		protowire.AppendBytes(protowire.AppendTag(nil, resourcesField, protowire.BytesType), append(one, other...)))
 	good := 0
 	random := rand.New(rand.NewPCG(2, 2))
 	for _, raw := range cases {

@@ -83,7 +83,8 @@ func (cp *controlPlane) setSnapshot(t *testing.T, clusters []*clusterv3.Cluster,
 	all := map[resource.Type][]types.Resource{}
 	for _, c := range clusters {
 		all[resource.ClusterType] = append(all[resource.ClusterType], c)
-		all[resource.EndpointType] = append(all[resource.EndpointType], &endpointv3.ClusterLoadAssignment{ClusterName: c.GetName()})
+		all[resource.EndpointType] = append(all[resource.EndpointType],
+			&endpointv3.ClusterLoadAssignment{ClusterName: c.GetName()})
 	}
 	for _, l := range listeners {
 		all[resource.ListenerType] = append(all[resource.ListenerType], l)
@@ -127,7 +128,8 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 	c, h, _ := startClient(t, p, addr, withToken(validTokenSource()))
 
 	testutil.WaitFor(t, "clusters, endpoints and listeners arrive", func() bool {
-		return h.acceptedNames(TypeCluster) == "a b" && h.acceptedNames(TypeEndpoint) == "a b" && h.acceptedNames(TypeListener) == "l1 l2"
+		return h.acceptedNames(TypeCluster) == "a b" && h.acceptedNames(TypeEndpoint) == "a b" &&
+			h.acceptedNames(TypeListener) == "l1 l2"
 	})
 	testutil.WaitFor(t, "all is acknowledged", func() bool {
 		return cp.sawRequest("send CDS ACK") && cp.sawRequest("send EDS ACK") && cp.sawRequest("send LDS ACK")
@@ -135,7 +137,8 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 	if !cp.sawRequest("send CDS node=" + cp.nodeID) {
 		t.Errorf("no node: %q", cp.requests)
 	}
-	if s := c.Status(); !s.Connected || s.Since.IsZero() || s.Streams != 1 || s.Failures != 0 || s.BytesReceived == 0 || s.BytesSent == 0 {
+	if s := c.Status(); !s.Connected || s.Since.IsZero() || s.Streams != 1 || s.Failures != 0 || s.BytesReceived == 0 ||
+		s.BytesSent == 0 {
 		t.Errorf("status %+v", s)
 	}
 
@@ -144,7 +147,8 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 	changed.AltStatName = "changed"
 	cp.setSnapshot(t, []*clusterv3.Cluster{changed, edsCluster("c")}, newListener("l1"))
 	testutil.WaitFor(t, "the change arrives", func() bool {
-		return h.acceptedNames(TypeCluster) == "a c" && h.acceptedNames(TypeEndpoint) == "a c" && h.acceptedNames(TypeListener) == "l1"
+		return h.acceptedNames(TypeCluster) == "a c" && h.acceptedNames(TypeEndpoint) == "a c" &&
+			h.acceptedNames(TypeListener) == "l1"
 	})
 	r, ok := c.Get(TypeCluster, "a")
 	if !ok {
@@ -159,7 +163,8 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 	}
 
 	// A bad listener is refused by name; the good one is in force, and the stream goes on.
-	cp.setSnapshot(t, []*clusterv3.Cluster{changed, edsCluster("c")}, &listenerv3.Listener{Name: "l1"}, newListener("l3"))
+	cp.setSnapshot(t, []*clusterv3.Cluster{changed, edsCluster("c")}, &listenerv3.Listener{Name: "l1"},
+		newListener("l3"))
 	testutil.WaitFor(t, "the NACK", func() bool {
 		return cp.sawRequest("send LDS NACK\n     Error adding/updating listener(s) l1: address: missing")
 	})
@@ -167,7 +172,8 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 		t.Errorf("listeners in force: %q", got)
 	}
 	s := c.Snapshot(TypeListener)
-	if len(s.Entries) != 2 || s.Rejected != 1 || s.Entries[0].Failure == nil || s.Entries[0].Accepted == nil || s.Entries[1].Failure != nil {
+	if len(s.Entries) != 2 || s.Rejected != 1 || s.Entries[0].Failure == nil || s.Entries[0].Accepted == nil ||
+		s.Entries[1].Failure != nil {
 		t.Errorf("snapshot %+v", s)
 	}
 	if got := c.Status().Streams; got != 1 {
@@ -181,17 +187,23 @@ func TestReconnectAfterServerRestart(t *testing.T) {
 	addr, stop := cp.serve(t, p, "127.0.0.1:0")
 	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, newListener("l1"))
 	c, h, lines := startClient(t, p, addr, withToken(validTokenSource()))
-	testutil.WaitFor(t, "first configuration", func() bool { return h.acceptedNames(TypeEndpoint) == "a b" && h.acceptedNames(TypeListener) == "l1" })
+	testutil.WaitFor(t, "first configuration", func() bool {
+		return h.acceptedNames(TypeEndpoint) == "a b" && h.acceptedNames(TypeListener) == "l1"
+	})
 
 	stop()
-	testutil.WaitFor(t, "failures are counted", func() bool { return c.Status().Failures >= 3 && !c.Status().Connected })
+	testutil.WaitFor(t, "failures are counted", func() bool {
+		return c.Status().Failures >= 3 && !c.Status().Connected
+	})
 	if got := h.acceptedNames(TypeCluster); got != "a b" {
 		t.Errorf("in force while istiod is away: %q", got)
 	}
 	before := h.updateLog()
 	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("c")}, newListener("l1"))
 	cp.serve(t, p, addr)
-	testutil.WaitFor(t, "second configuration", func() bool { return h.acceptedNames(TypeCluster) == "a c" && h.acceptedNames(TypeEndpoint) == "a c" })
+	testutil.WaitFor(t, "second configuration", func() bool {
+		return h.acceptedNames(TypeCluster) == "a c" && h.acceptedNames(TypeEndpoint) == "a c"
+	})
 	if got := strings.TrimPrefix(h.updateLog(), before); strings.Contains(got, "+a") || strings.Contains(got, "+l1") {
 		t.Errorf("unchanged resources were applied again:%s", got)
 	}
@@ -210,7 +222,9 @@ func TestRecycledConnectionIsNotAFailure(t *testing.T) {
 	c, h, lines := startClient(t, p, addr, withToken(validTokenSource()))
 	testutil.WaitFor(t, "three streams", func() bool { return c.Status().Streams >= 3 && c.Status().Connected })
 	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, newListener("l1"))
-	testutil.WaitFor(t, "a change on a later stream", func() bool { return h.acceptedNames(TypeCluster) == "a b" && h.acceptedNames(TypeEndpoint) == "a b" })
+	testutil.WaitFor(t, "a change on a later stream", func() bool {
+		return h.acceptedNames(TypeCluster) == "a b" && h.acceptedNames(TypeEndpoint) == "a b"
+	})
 	if n := strings.Count(h.updateLog(), "+a"); n != 2 { // once as a cluster, once as endpoints
 		t.Errorf("a was applied %d times:\n%s", n, h.updateLog())
 	}
@@ -247,7 +261,9 @@ func TestTokenAndRootsAreReloaded(t *testing.T) {
 	step("the token is empty", func() { token = "stale\n" })
 	step("certificate signed by unknown authority", func() { roots = p.roots })
 	step(`Unauthenticated: token "Bearer stale"`, func() { token = "secret" })
-	testutil.WaitFor(t, "configuration", func() bool { return h.acceptedNames(TypeCluster) == "a" && c.Status().Connected })
+	testutil.WaitFor(t, "configuration", func() bool {
+		return h.acceptedNames(TypeCluster) == "a" && c.Status().Connected
+	})
 	if n := lines.count("failed to get configuration"); n != 4 {
 		t.Errorf("four reasons were logged as %d", n)
 	}

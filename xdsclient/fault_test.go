@@ -32,7 +32,9 @@ func lockedRootCAs(mu *sync.Mutex, roots **x509.CertPool) func() (*x509.CertPool
 }
 
 // until reads requests until one is of the type and satisfies ok.
-func recvUntil(stream deltaStream, typeURL string, ok func(*discoveryv3.DeltaDiscoveryRequest) bool) (*discoveryv3.DeltaDiscoveryRequest, error) {
+func recvUntil(
+	stream deltaStream, typeURL string, ok func(*discoveryv3.DeltaDiscoveryRequest) bool,
+) (*discoveryv3.DeltaDiscoveryRequest, error) {
 	for {
 		r, err := stream.Recv()
 		if err != nil {
@@ -55,12 +57,13 @@ func TestMalformedResourcesAreRejected(t *testing.T) {
 	p := newTestPKI()
 	truncated := packResource(t, "truncated", edsCluster("truncated"))
 	truncated.Resource.Value = truncated.Resource.Value[:len(truncated.Resource.Value)-3]
-	response := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Nonce: "n1", Resources: []*discoveryv3.Resource{
-		{Name: "garbage", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: []byte("\xff\xff\xff garbage")}},
-		packResource(t, "good", edsCluster("good")),
-		truncated,
-		{Name: "wrong-type", Resource: &anypb.Any{TypeUrl: TypeListener}},
-	}}
+	response := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Nonce: "n1",
+		Resources: []*discoveryv3.Resource{
+			{Name: "garbage", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: []byte("\xff\xff\xff garbage")}},
+			packResource(t, "good", edsCluster("good")),
+			truncated,
+			{Name: "wrong-type", Resource: &anypb.Any{TypeUrl: TypeListener}},
+		}}
 	nackMessage := make(chan string, 1)
 	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
 		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
@@ -121,11 +124,13 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 	c, _, lines := startClient(t, p, addr, nil)
 	testutil.WaitFor(t, "connected", func() bool { return c.Status().Connected })
 	s := c.Status()
-	if s.Failures != uint64(len(streamErrors)) || s.Streams != uint64(len(streamErrors))+1 || s.ControlPlane != "istiod-1" {
+	if s.Failures != uint64(len(streamErrors)) || s.Streams != uint64(len(streamErrors))+1 ||
+		s.ControlPlane != "istiod-1" {
 		t.Errorf("status %+v", s)
 	}
 	for reason, want := range map[string]int{
-		"PermissionDenied: no identities": 1, "Unauthenticated: token expired": 1, "Unavailable: server is not ready": 1,
+		"PermissionDenied: no identities": 1, "Unauthenticated: token expired": 1,
+		"Unavailable: server is not ready":               1,
 		"ResourceExhausted: request rate limit exceeded": 1, "Unknown: server is not ready": 1, "xds: connected": 1,
 	} {
 		if n := lines.count(reason); n != want {
@@ -184,7 +189,8 @@ func TestNonReadingServerDoesNotDeadlock(t *testing.T) {
 			return err
 		}
 		for i := range responses {
-			if err := s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Nonce: fmt.Sprint(i, strings.Repeat("-", 100))}); err != nil {
+			if err := s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster,
+				Nonce: fmt.Sprint(i, strings.Repeat("-", 100))}); err != nil {
 				return err
 			}
 		}
@@ -214,9 +220,10 @@ func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
 			return err
 		}
-		if err := s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Nonce: "n", Resources: []*discoveryv3.Resource{
-			{Name: "large", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: want}},
-		}}); err != nil {
+		if err := s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Nonce: "n",
+			Resources: []*discoveryv3.Resource{
+				{Name: "large", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: want}},
+			}}); err != nil {
 			return err
 		}
 		<-s.Context().Done()
@@ -224,7 +231,8 @@ func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 	}})
 	c, _, _ := startClient(t, p, addr, nil)
 	testutil.WaitFor(t, "it arrives", func() bool { _, ok := c.Get(TypeCluster, "large"); return ok })
-	if r, _ := c.Get(TypeCluster, "large"); !bytes.Equal(r.Bytes(), want) || !proto.Equal(r.Any(), &anypb.Any{TypeUrl: TypeCluster, Value: want}) {
+	if r, _ := c.Get(TypeCluster, "large"); !bytes.Equal(r.Bytes(), want) ||
+		!proto.Equal(r.Any(), &anypb.Any{TypeUrl: TypeCluster, Value: want}) {
 		t.Error("the bytes differ")
 	}
 	if got := c.Stats(TypeCluster).Bytes; got != uint64(len(want)) {
@@ -241,9 +249,10 @@ func TestSubscribeConcurrently(t *testing.T) {
 	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
 		go func() {
 			for i := 0; s.Context().Err() == nil; i++ {
-				if s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeListener, Nonce: fmt.Sprint(i), Resources: []*discoveryv3.Resource{
-					packResource(t, "l", newListener("l")),
-				}}) != nil {
+				if s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeListener, Nonce: fmt.Sprint(i),
+					Resources: []*discoveryv3.Resource{
+						packResource(t, "l", newListener("l")),
+					}}) != nil {
 					return
 				}
 			}

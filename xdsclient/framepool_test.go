@@ -97,8 +97,14 @@ func TestMessagesAreReadInPlace(t *testing.T) {
 		{what: "long", sizes: []int{fullFrameSize, fullFrameSize, 5000}, after: fullFrameSize},
 		{what: "short", sizes: []int{300}},
 		{what: "a short end, and room for it", sizes: []int{fullFrameSize, fullFrameSize, 700}},
-		{what: "a short end, and no room", sizes: []int{fullFrameSize, fullFrameSize, 700}, after: fullFrameSize, last: 700},
-		{what: "the end of a block", before: largeBlockSize - fullFrameSize - 9, sizes: []int{fullFrameSize, fullFrameSize, fullFrameSize}, last: 2 * fullFrameSize},
+		{
+			what: "a short end, and no room", sizes: []int{fullFrameSize, fullFrameSize, 700},
+			after: fullFrameSize, last: 700,
+		},
+		{
+			what: "the end of a block", before: largeBlockSize - fullFrameSize - 9,
+			sizes: []int{fullFrameSize, fullFrameSize, fullFrameSize}, last: 2 * fullFrameSize,
+		},
 	} {
 		f := newFramePool()
 		var others mem.BufferSlice

@@ -55,7 +55,8 @@ func (m *stateMachine) getOrCreateSubscription(typeURL string) *subscription {
 		m.subsByType[typeURL] = s
 		m.subsInPushOrder = append(m.subsInPushOrder, s)
 		slices.SortFunc(m.subsInPushOrder, func(a, b *subscription) int {
-			return cmp.Or(cmp.Compare(pushOrderIndex(a.typeURL), pushOrderIndex(b.typeURL)), strings.Compare(a.typeURL, b.typeURL))
+			return cmp.Or(cmp.Compare(pushOrderIndex(a.typeURL), pushOrderIndex(b.typeURL)),
+				strings.Compare(a.typeURL, b.typeURL))
 		})
 	}
 	return s
@@ -126,7 +127,8 @@ func (m *stateMachine) unsubscribe(typeURL string, names []string) {
 // called "*" must not subscribe to the endpoints of the whole mesh.
 func (m *stateMachine) addName(s *subscription, name string) {
 	if name == "" || name == "*" {
-		m.warnf("%s: cannot subscribe to the resource name %q, which is the wildcard in delta xDS", ShortType(s.typeURL), name)
+		m.warnf("%s: cannot subscribe to the resource name %q, which is the wildcard in delta xDS",
+			ShortType(s.typeURL), name)
 		return
 	}
 	s.add(name)

@@ -48,7 +48,10 @@ func TestStateMachineScripts(t *testing.T) {
 
 // replay returns the text with the output lines written anew.
 func replayScript(t *testing.T, text string) string {
-	w := &scriptRunner{t: t, machine: newStateMachine(&corev3.Node{Id: "waypoint"}, []string{TypeCluster, TypeListener, TypeWorkload}, []string{TypeWorkload})}
+	w := &scriptRunner{
+		t: t, machine: newStateMachine(&corev3.Node{Id: "waypoint"}, []string{TypeCluster, TypeListener, TypeWorkload},
+			[]string{TypeWorkload}),
+	}
 	var out strings.Builder
 	for line := range strings.Lines(text) {
 		command, isInput := strings.CutPrefix(line, "> ")
@@ -145,7 +148,9 @@ func parseScriptResponse(t *testing.T, args []string) *discoveryv3.DeltaDiscover
 		i := strings.IndexAny(a, "=!~^%")
 		name, kind, value := a[:i], a[i], a[i+1:]
 		value, version, _ := strings.Cut(value, "@")
-		r := &discoveryv3.Resource{Name: name, Version: version, Resource: &anypb.Any{TypeUrl: url, Value: []byte(value)}}
+		r := &discoveryv3.Resource{
+			Name: name, Version: version, Resource: &anypb.Any{TypeUrl: url, Value: []byte(value)},
+		}
 		switch kind {
 		case '!':
 			r.Resource = nil
@@ -189,7 +194,8 @@ func formatRequest(r *discoveryv3.DeltaDiscoveryRequest) string {
 		text += " node=" + r.GetNode().GetId()
 	}
 	if r.GetErrorDetail() != nil {
-		text += " NACK " + r.GetResponseNonce() + "\n     " + strings.ReplaceAll(r.GetErrorDetail().GetMessage(), "\n", "\n     ")
+		text += " NACK " + r.GetResponseNonce() + "\n     " +
+			strings.ReplaceAll(r.GetErrorDetail().GetMessage(), "\n", "\n     ")
 	} else if r.GetResponseNonce() != "" {
 		text += " ACK " + r.GetResponseNonce()
 	}
@@ -213,14 +219,16 @@ func formatRequest(r *discoveryv3.DeltaDiscoveryRequest) string {
 }
 
 func (w *scriptRunner) printSnapshot(s TypeSnapshot) {
-	w.printf("attempts %d accepted %d rejected %d unchanged %d nonce %q", s.Attempts, s.Accepted, s.Rejected, s.Unchanged, s.Nonce)
+	w.printf("attempts %d accepted %d rejected %d unchanged %d nonce %q", s.Attempts, s.Accepted, s.Rejected,
+		s.Unchanged, s.Nonce)
 	for _, e := range s.Entries {
 		text := e.Name + ":"
 		if e.Accepted != nil {
 			text += fmt.Sprintf(" in force %q since %ds", e.Accepted.Value, e.LastUpdated.Second())
 		}
 		if e.Failure != nil {
-			text += fmt.Sprintf(" rejected %q at %ds (%s)", e.Failure.Resource.Value, e.Failure.Time.Second(), e.Failure.Details)
+			text += fmt.Sprintf(" rejected %q at %ds (%s)", e.Failure.Resource.Value, e.Failure.Time.Second(),
+				e.Failure.Details)
 		}
 		w.printf("%s", text)
 	}

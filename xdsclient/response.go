@@ -52,7 +52,9 @@ func (m *stateMachine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update
 			continue // unsubscribed while the response was under way
 		}
 		if name == "" {
-			f.rejected = append(f.rejected, Rejection{Name: fmt.Sprintf("(resource %d)", i), Field: "name", Reason: "must not be empty"})
+			f.rejected = append(f.rejected, Rejection{
+				Name: fmt.Sprintf("(resource %d)", i), Field: "name", Reason: "must not be empty",
+			})
 			continue
 		}
 		if first[name] != r {
@@ -72,10 +74,12 @@ func (m *stateMachine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update
 		}
 	}
 	for _, e := range resp.GetResourceErrors() {
-		m.warnf("%s: the control plane reports an error for %q: %s", ShortType(s.typeURL), e.GetResourceName().GetName(), e.GetErrorDetail().GetMessage())
+		m.warnf("%s: the control plane reports an error for %q: %s", ShortType(s.typeURL),
+			e.GetResourceName().GetName(), e.GetErrorDetail().GetMessage())
 	}
 	if n := len(resp.GetRemovedResourceNames()); n > 0 {
-		m.warnf("%s: ignored %d removals in removed_resource_names because dynamic parameters are not supported", ShortType(s.typeURL), n)
+		m.warnf("%s: ignored %d removals in removed_resource_names because dynamic parameters are not supported",
+			ShortType(s.typeURL), n)
 	}
 	if len(f.update.Changed) == 0 && len(f.update.Removed) == 0 && !f.update.First {
 		return nil
@@ -101,7 +105,8 @@ func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous s
 	case ambiguous != "":
 		malformed("name", ambiguous)
 	case r.GetTtl() != nil:
-		malformed("ttl", "expiring resources are not supported; send the resource without a ttl and remove it explicitly")
+		malformed("ttl",
+			"expiring resources are not supported; send the resource without a ttl and remove it explicitly")
 	case r.GetResourceName() != nil:
 		malformed("resource_name", "dynamic parameters are not supported; use name")
 	case got == nil && hasAccepted:
@@ -109,7 +114,8 @@ func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous s
 	case got == nil:
 		malformed("resource", "missing")
 	case got.GetTypeUrl() != s.typeURL:
-		malformed("resource.type_url", fmt.Sprintf("%q differs from the response's type %q", got.GetTypeUrl(), s.typeURL))
+		malformed("resource.type_url",
+			fmt.Sprintf("%q differs from the response's type %q", got.GetTypeUrl(), s.typeURL))
 	case hasAccepted && s.isUnchanged(e.accepted, got.GetValue()):
 		s.stats.Unchanged++
 		// Only the version may be new. A rejected version that was taken back leaves no trace.
@@ -126,7 +132,9 @@ func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous s
 
 // names returns the first resource of each name in a response, and the names that it uses in two meanings, with these. Envoy refuses
 // such a response as a whole.
-func indexResourceNames(resp *discoveryv3.DeltaDiscoveryResponse) (first map[string]*discoveryv3.Resource, ambiguous map[string]string) {
+func indexResourceNames(
+	resp *discoveryv3.DeltaDiscoveryResponse,
+) (first map[string]*discoveryv3.Resource, ambiguous map[string]string) {
 	ambiguous = make(map[string]string)
 	first = make(map[string]*discoveryv3.Resource, len(resp.GetResources()))
 	for _, r := range resp.GetResources() {

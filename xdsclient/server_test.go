@@ -54,7 +54,9 @@ func (s *scriptedServer) DeltaAggregatedResources(stream deltaStream) error { re
 
 // serve runs an ADS server with TLS on a real socket and returns its address and a function that stops it abruptly. addr may be
 // the address of a server that was stopped, or "127.0.0.1:0".
-func serveADS(t *testing.T, p *testPKI, addr string, ads discoveryv3.AggregatedDiscoveryServiceServer, opts ...grpc.ServerOption) (string, func()) {
+func serveADS(
+	t *testing.T, p *testPKI, addr string, ads discoveryv3.AggregatedDiscoveryServiceServer, opts ...grpc.ServerOption,
+) (string, func()) {
 	t.Helper()
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -157,7 +159,9 @@ func (h *recordingHandler) updateLog() string {
 }
 
 // start runs a client until the test ends. change may alter its Config.
-func startClient(t *testing.T, p *testPKI, target string, change func(*Config)) (*Client, *recordingHandler, *logBuffer) {
+func startClient(
+	t *testing.T, p *testPKI, target string, change func(*Config),
+) (*Client, *recordingHandler, *logBuffer) {
 	t.Helper()
 	lines := &logBuffer{}
 	cfg := Config{
@@ -232,6 +236,8 @@ func edsCluster(name string) *clusterv3.Cluster {
 
 func newListener(name string) *listenerv3.Listener {
 	return &listenerv3.Listener{Name: name, Address: &corev3.Address{Address: &corev3.Address_SocketAddress{
-		SocketAddress: &corev3.SocketAddress{Address: "0.0.0.0", PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 15008}},
+		SocketAddress: &corev3.SocketAddress{
+			Address: "0.0.0.0", PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 15008},
+		},
 	}}}
 }

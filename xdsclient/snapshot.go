@@ -59,7 +59,9 @@ func (m *stateMachine) typeSnapshot(typeURL string) TypeSnapshot {
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.entries)) {
 		e := s.entries[name]
-		out.Entries = append(out.Entries, Entry{Name: name, Accepted: s.withoutDigest(e.accepted), LastUpdated: e.lastUpdated, Failure: e.failure})
+		out.Entries = append(out.Entries, Entry{
+			Name: name, Accepted: s.withoutDigest(e.accepted), LastUpdated: e.lastUpdated, Failure: e.failure,
+		})
 	}
 	return out
 }
@@ -72,7 +74,9 @@ func (m *stateMachine) failures(typeURL string) (out []Entry) {
 	}
 	for name, e := range s.entries {
 		if e.failure != nil {
-			out = append(out, Entry{Name: name, Accepted: s.withoutDigest(e.accepted), LastUpdated: e.lastUpdated, Failure: e.failure})
+			out = append(out, Entry{
+				Name: name, Accepted: s.withoutDigest(e.accepted), LastUpdated: e.lastUpdated, Failure: e.failure,
+			})
 		}
 	}
 	return out

@@ -100,7 +100,9 @@ func (s *subscription) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
 	for name := range s.toSubscribe {
 		if s.toUnsubscribe[name] {
 			// Within one request the two would cancel out. Dropping first, in a request of its own, makes the second one a change.
-			first := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResourceNamesUnsubscribe: req.ResourceNamesUnsubscribe}
+			first := &discoveryv3.DeltaDiscoveryRequest{
+				TypeUrl: s.typeURL, ResourceNamesUnsubscribe: req.ResourceNamesUnsubscribe,
+			}
 			req.ResourceNamesUnsubscribe = nil
 			out = []*discoveryv3.DeltaDiscoveryRequest{first, req}
 			break

@@ -75,10 +75,12 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 	// When less than half of what came at first is left, all is copied anew, so that no more than that is kept for nothing.
 	rest := bytes.Join(append(slices.Clone(parts[:len(parts)*2/5]), randomField(9999, 2<<20)), nil)
 	res := &Resource{}
-	if res.setValue(rest, last); !res.equalsBytes(rest) || &res.Fields[0][0] == &last.accepted.Fields[0][0] || res.backing.size != len(rest) {
+	if res.setValue(rest, last); !res.equalsBytes(rest) || &res.Fields[0][0] == &last.accepted.Fields[0][0] ||
+		res.backing.size != len(rest) {
 		t.Error("what has gone is kept by what has stayed")
 	}
-	if versions[0].equalsBytes(want[1]) || versions[0].equalsBytes(append([]byte{1}, want[0][1:]...)) || !versions[0].equalsBytes(want[0]) {
+	if versions[0].equalsBytes(want[1]) || versions[0].equalsBytes(append([]byte{1}, want[0][1:]...)) ||
+		!versions[0].equalsBytes(want[0]) {
 		t.Error("a message is taken for another")
 	}
 }

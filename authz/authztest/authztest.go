@@ -69,6 +69,7 @@ func Run(t *testing.T, dir, table string) {
 	t.Logf("the cases cover %d of %d rule alternatives (%.0f%%); an alternative is one \"from\" entry of a rule "+
 		"combined with one of its \"to\" entries", c.Hit, c.Alternatives, c.Percent())
 	for _, missed := range c.Missed {
-		t.Logf("not covered by any case: %s: %s %s", set.Policies[missed.PolicyIndex].PlaceOf(missed.Field), missed.Policy, missed.Part)
+		t.Logf("not covered by any case: %s: %s %s", set.Policies[missed.PolicyIndex].PlaceOf(missed.Field),
+			missed.Policy, missed.Part)
 	}
 }

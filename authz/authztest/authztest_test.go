@@ -24,8 +24,10 @@ func TestFailure(t *testing.T) {
 		t.Error("it passed")
 	}
 	for _, want := range []string{
-		"--- FAIL: TestFailure/the_front_fills_carts", "FAIL testdata/fails.yaml:2: the front fills carts", "POST /cart/1 from cluster.local/ns/web/sa/front",
-		"- ALLOWED", "+ DENIED: no ALLOW policy matches", `expected "GET" or "HEAD", got "POST"`, "not covered by any case: testdata/policies/cart.yaml:7: shop/read rules[0]",
+		"--- FAIL: TestFailure/the_front_fills_carts", "FAIL testdata/fails.yaml:2: the front fills carts",
+		"POST /cart/1 from cluster.local/ns/web/sa/front",
+		"- ALLOWED", "+ DENIED: no ALLOW policy matches", `expected "GET" or "HEAD", got "POST"`,
+		"not covered by any case: testdata/policies/cart.yaml:7: shop/read rules[0]",
 	} {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("no %q in\n%s", want, out)

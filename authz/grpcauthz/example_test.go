@@ -49,8 +49,11 @@ spec:
 	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
 
-	for _, client := range []string{"spiffe://cluster.local/ns/web/sa/front", "spiffe://cluster.local/ns/jobs/sa/batch"} {
-		conn, err := grpc.NewClient(listener.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(ca.ClientConfig(client))))
+	for _, client := range []string{
+		"spiffe://cluster.local/ns/web/sa/front", "spiffe://cluster.local/ns/jobs/sa/batch",
+	} {
+		conn, err := grpc.NewClient(listener.Addr().String(),
+			grpc.WithTransportCredentials(credentials.NewTLS(ca.ClientConfig(client))))
 		if err != nil {
 			fmt.Println(err)
 			return

@@ -102,11 +102,15 @@ func (o Options) Request(ctx context.Context, method string) (*authz.Request, er
 		return nil, errors.New("the gRPC method does not start with a slash")
 	}
 	// No service has such a name. A handler of unknown services may pass the call on to a server that reads another one out of it.
-	if normal, _, ok := pathnorm.Normalize(method, pathnorm.DecodeAndMergeSlashes); !ok || normal != method || strings.ContainsAny(method, "?#%;") {
-		return nil, fmt.Errorf("ambiguous gRPC method %q: another server could interpret it as a different method", method)
+	if normal, _, ok := pathnorm.Normalize(method, pathnorm.DecodeAndMergeSlashes); !ok || normal != method ||
+		strings.ContainsAny(method, "?#%;") {
+		return nil, fmt.Errorf("ambiguous gRPC method %q: another server could interpret it as a different method",
+			method)
 	}
 	lines, _ := metadata.FromIncomingContext(ctx)
-	r := &authz.Request{HTTP: true, Method: "POST", Scheme: "http", Path: method, PathNormalized: true, Headers: metadataHeaders(lines)}
+	r := &authz.Request{
+		HTTP: true, Method: "POST", Scheme: "http", Path: method, PathNormalized: true, Headers: metadataHeaders(lines),
+	}
 	if hosts := lines[":authority"]; len(hosts) == 1 {
 		r.Authority = hosts[0]
 	} else {
@@ -175,7 +179,8 @@ func (o *Options) authorize(ctx context.Context, source Source, method string) e
 	from, host, identity := "", "", ""
 	if client, ok := peer.FromContext(ctx); ok && client.Addr != nil {
 		from = client.Addr.String()
-		if info, ok := client.AuthInfo.(credentials.TLSInfo); ok && o.Identity == nil && guard.HasUnverifiedCert(&info.State) {
+		if info, ok := client.AuthInfo.(credentials.TLSInfo); ok && o.Identity == nil &&
+			guard.HasUnverifiedCert(&info.State) {
 			verdict.Reason += " (the client's certificate was not verified by crypto/tls: see Options.Identity)"
 		}
 	}
@@ -185,8 +190,10 @@ func (o *Options) authorize(ctx context.Context, source Source, method string) e
 			identity = string(id)
 		}
 	}
-	log.LogAttrs(ctx, slog.LevelInfo, verdict.Message(), slog.String("request", "POST "+method), slog.String("host", host),
-		slog.String("source", identity), slog.String("address", from), slog.String("policy", verdict.Policy), slog.String("reason", verdict.Reason))
+	log.LogAttrs(ctx, slog.LevelInfo, verdict.Message(), slog.String("request", "POST "+method),
+		slog.String("host", host),
+		slog.String("source", identity), slog.String("address", from), slog.String("policy", verdict.Policy),
+		slog.String("reason", verdict.Reason))
 	if verdict.Allowed {
 		return nil
 	}

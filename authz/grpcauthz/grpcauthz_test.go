@@ -30,7 +30,14 @@ const webIdentity = "spiffe://cluster.local/ns/web/sa/front"
 
 func loadPolicy(t *testing.T, spec string) authz.Chain {
 	t.Helper()
-	chain, err := policyfile.Options{FS: fstest.MapFS{"p.yaml": {Data: []byte("apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: p, namespace: shop}\nspec: " + spec)}}}.Load("p.yaml")
+	chain, err := policyfile.Options{
+		FS: fstest.MapFS{
+			"p.yaml": {
+				Data: []byte("apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: p, " +
+					"namespace: shop}\nspec: " + spec),
+			},
+		},
+	}.Load("p.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,8 +70,11 @@ func startServer(t *testing.T, creds credentials.TransportCredentials, source gr
 		t.Fatal(err)
 	}
 	o := grpcauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}
-	s := grpc.NewServer(grpc.Creds(creds), grpc.UnaryInterceptor(o.UnaryServerInterceptor(source)), grpc.StreamInterceptor(o.StreamServerInterceptor(source)),
-		grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error { return status.Error(codes.DataLoss, "passed on to another server") }))
+	s := grpc.NewServer(grpc.Creds(creds), grpc.UnaryInterceptor(o.UnaryServerInterceptor(source)),
+		grpc.StreamInterceptor(o.StreamServerInterceptor(source)),
+		grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error {
+			return status.Error(codes.DataLoss, "passed on to another server")
+		}))
 	healthpb.RegisterHealthServer(s, health.NewServer())
 	go func() { _ = s.Serve(listener) }()
 	t.Cleanup(s.Stop)
@@ -97,7 +107,10 @@ func TestUnaryAndStreamCallsAreAuthorized(t *testing.T) {
 	}{
 		{"web", ca.ClientConfig(webIdentity), "", codes.OK, codes.PermissionDenied},
 		{"web of team ops", ca.ClientConfig(webIdentity), "ops", codes.OK, codes.OK},
-		{"another namespace", ca.ClientConfig("spiffe://cluster.local/ns/x/sa/web"), "ops", codes.PermissionDenied, codes.PermissionDenied},
+		{
+			"another namespace", ca.ClientConfig("spiffe://cluster.local/ns/x/sa/web"), "ops", codes.PermissionDenied,
+			codes.PermissionDenied,
+		},
 		{"nobody", ca.ClientConfig(), "ops", codes.PermissionDenied, codes.PermissionDenied},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -123,9 +136,12 @@ func TestUnaryAndStreamCallsAreAuthorized(t *testing.T) {
 func TestDenialLogNamesClient(t *testing.T) {
 	ca := testpki.NewCA("test")
 	var log syncLogBuffer
-	at := startServer(t, credentials.NewTLS(ca.ServerConfig()), loadPolicy(t, `{rules: [{from: [{source: {namespaces: [ops]}}]}]}`), &log)
-	_, err := healthpb.NewHealthClient(dial(t, at, credentials.NewTLS(ca.ClientConfig(webIdentity)))).Check(context.Background(), &healthpb.HealthCheckRequest{})
-	if status.Code(err) != codes.PermissionDenied || !strings.Contains(log.String(), "source="+webIdentity) || !strings.Contains(log.String(), "address=127.0.0.1:") {
+	at := startServer(t, credentials.NewTLS(ca.ServerConfig()),
+		loadPolicy(t, `{rules: [{from: [{source: {namespaces: [ops]}}]}]}`), &log)
+	_, err := healthpb.NewHealthClient(dial(t, at,
+		credentials.NewTLS(ca.ClientConfig(webIdentity)))).Check(context.Background(), &healthpb.HealthCheckRequest{})
+	if status.Code(err) != codes.PermissionDenied || !strings.Contains(log.String(), "source="+webIdentity) ||
+		!strings.Contains(log.String(), "address=127.0.0.1:") {
 		t.Errorf("%v; log %s", err, log.String())
 	}
 }
@@ -139,8 +155,14 @@ func TestFailsClosed(t *testing.T) {
 		log    string
 	}{
 		{"no identity is asked for", loadPolicy(t, `{rules: [{to: [{operation: {methods: [POST]}}]}]}`), codes.OK, ""},
-		{"others are excluded", loadPolicy(t, `{rules: [{from: [{source: {notNamespaces: [x]}}]}]}`), codes.PermissionDenied, "unknown"},
-		{"others are denied", loadPolicy(t, `{action: DENY, rules: [{from: [{source: {namespaces: [x]}}]}]}`), codes.PermissionDenied, "unknown"},
+		{
+			"others are excluded", loadPolicy(t, `{rules: [{from: [{source: {notNamespaces: [x]}}]}]}`),
+			codes.PermissionDenied, "unknown",
+		},
+		{
+			"others are denied", loadPolicy(t, `{action: DENY, rules: [{from: [{source: {namespaces: [x]}}]}]}`),
+			codes.PermissionDenied, "unknown",
+		},
 		{"an empty chain", authz.Chain{}, codes.PermissionDenied, "no policies are loaded"},
 		{"no source", nil, codes.PermissionDenied, "no policies are loaded"},
 	} {
@@ -158,10 +180,15 @@ func TestFailsClosed(t *testing.T) {
 // gRPC serves a method without the slash at its start as if it had one, and a handler of unknown services may pass on what the next server reads as another
 // method. A DENY of its path must not be dodged so.
 func TestAlternateMethodSpellingsAreDenied(t *testing.T) {
-	conn := dial(t, startServer(t, insecure.NewCredentials(), loadPolicy(t, `{action: DENY, rules: [{to: [{operation: {paths: [/grpc.health.v1.Health/Check]}}]}]}`), io.Discard), insecure.NewCredentials())
-	for _, method := range []string{"/grpc.health.v1.Health/Check", "grpc.health.v1.Health/Check", "/x/../grpc.health.v1.Health/Check", "//grpc.health.v1.Health/Check",
+	conn := dial(t, startServer(t, insecure.NewCredentials(),
+		loadPolicy(t, `{action: DENY, rules: [{to: [{operation: {paths: [/grpc.health.v1.Health/Check]}}]}]}`),
+		io.Discard), insecure.NewCredentials())
+	for _, method := range []string{"/grpc.health.v1.Health/Check", "grpc.health.v1.Health/Check",
+		"/x/../grpc.health.v1.Health/Check", "//grpc.health.v1.Health/Check",
 		"/grpc.health.v1.Health%2FCheck", "/grpc.health.v1.Health/Check?x", "/grpc.health.v1.Health/Check;x"} {
-		if err := conn.Invoke(context.Background(), method, &healthpb.HealthCheckRequest{}, &healthpb.HealthCheckResponse{}); status.Code(err) != codes.PermissionDenied && status.Code(err) != codes.Unimplemented {
+		if err := conn.Invoke(context.Background(), method, &healthpb.HealthCheckRequest{},
+			&healthpb.HealthCheckResponse{}); status.Code(err) != codes.PermissionDenied &&
+			status.Code(err) != codes.Unimplemented {
 			t.Errorf("%s: %v", method, err)
 		}
 	}

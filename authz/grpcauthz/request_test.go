@@ -29,7 +29,8 @@ const cartAddMethod = "/shop.Cart/Add"
 
 // from is the context of a call from a client, with metadata as names and values in turn.
 func incomingContext(client *peer.Peer, lines ...string) context.Context {
-	ctx := metadata.NewIncomingContext(context.Background(), metadata.Pairs(append([]string{":authority", "shop.example:443"}, lines...)...))
+	ctx := metadata.NewIncomingContext(context.Background(),
+		metadata.Pairs(append([]string{":authority", "shop.example:443"}, lines...)...))
 	if client != nil {
 		ctx = peer.NewContext(ctx, client)
 	}
@@ -38,7 +39,10 @@ func incomingContext(client *peer.Peer, lines ...string) context.Context {
 
 // tcp is a client of 10.0.0.1 that has connected to port 8443, with the state of its TLS if it has any.
 func tcpPeer(state *tls.ConnectionState) *peer.Peer {
-	p := &peer.Peer{Addr: &net.TCPAddr{IP: net.ParseIP("10.0.0.1"), Port: 4000}, LocalAddr: &net.TCPAddr{IP: net.ParseIP("::ffff:10.0.0.2"), Port: 8443}}
+	p := &peer.Peer{
+		Addr:      &net.TCPAddr{IP: net.ParseIP("10.0.0.1"), Port: 4000},
+		LocalAddr: &net.TCPAddr{IP: net.ParseIP("::ffff:10.0.0.2"), Port: 8443},
+	}
 	if state != nil {
 		p.AuthInfo = credentials.TLSInfo{State: *state}
 	}
@@ -48,14 +52,19 @@ func tcpPeer(state *tls.ConnectionState) *peer.Peer {
 // What policies see of a call.
 func TestRequestAttributes(t *testing.T) {
 	claims := func(context.Context) (map[string]any, error) { return map[string]any{"iss": "me"}, nil }
-	r, err := grpcauthz.Options{Port: 443, Claims: claims, Identity: func(context.Context) (string, error) { return webIdentity, nil }}.
-		Request(incomingContext(tcpPeer(&tls.ConnectionState{ServerName: "Shop.Example"}), "x-team", "ops", "x-team", "dev", "x-bin", "\x00\xff"), cartAddMethod)
+	r, err := grpcauthz.Options{
+		Port: 443, Claims: claims, Identity: func(context.Context) (string, error) { return webIdentity, nil },
+	}.
+		Request(incomingContext(tcpPeer(&tls.ConnectionState{ServerName: "Shop.Example"}), "x-team", "ops", "x-team",
+			"dev", "x-bin", "\x00\xff"), cartAddMethod)
 	if err != nil {
 		t.Fatal(err)
 	}
 	client := netip.MustParseAddr("10.0.0.1")
-	if !r.HTTP || r.Method != "POST" || r.Scheme != "https" || r.Path != cartAddMethod || !r.PathNormalized || r.Authority != "shop.example:443" || r.ServerName != "shop.example" ||
-		r.SourceIP != client || r.DirectRemoteIP != client || r.RemoteIP != client || r.Destination != netip.MustParseAddrPort("10.0.0.2:443") {
+	if !r.HTTP || r.Method != "POST" || r.Scheme != "https" || r.Path != cartAddMethod || !r.PathNormalized ||
+		r.Authority != "shop.example:443" || r.ServerName != "shop.example" ||
+		r.SourceIP != client || r.DirectRemoteIP != client || r.RemoteIP != client ||
+		r.Destination != netip.MustParseAddrPort("10.0.0.2:443") {
 		t.Errorf("%+v", r)
 	}
 	if id, ok := r.FilterState.FilterState(authz.PeerPrincipal); !ok || id != webIdentity {
@@ -75,21 +84,26 @@ func TestRequestAttributes(t *testing.T) {
 
 	// What is not known stays empty, so that policy about it fails closed.
 	for name, client := range map[string]*peer.Peer{
-		"nobody": nil, "no addresses": {}, "a Unix socket": {Addr: &net.UnixAddr{Name: "@", Net: "unix"}, LocalAddr: &net.UnixAddr{Name: "/s", Net: "unix"}},
+		"nobody": nil, "no addresses": {}, "a Unix socket": {
+			Addr: &net.UnixAddr{Name: "@", Net: "unix"}, LocalAddr: &net.UnixAddr{Name: "/s", Net: "unix"},
+		},
 	} {
 		r, err := grpcauthz.Options{Port: 443}.Request(incomingContext(client), cartAddMethod)
-		if err != nil || r.SourceIP.IsValid() || r.RemoteIP.IsValid() || r.Destination.IsValid() || r.Scheme != "http" || r.Metadata != nil {
+		if err != nil || r.SourceIP.IsValid() || r.RemoteIP.IsValid() || r.Destination.IsValid() ||
+			r.Scheme != "http" || r.Metadata != nil {
 			t.Errorf("%s: %+v, %v", name, r, err)
 		}
 	}
-	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod); err != nil || r.Destination.Port() != 8443 {
+	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod); err != nil ||
+		r.Destination.Port() != 8443 {
 		t.Errorf("the port that was connected to: %+v %v", r, err)
 	}
 }
 
 // gRPC takes a method without its slash for the same one, and a rule about the path would not.
 func TestMethodWithoutSlashIsRejected(t *testing.T) {
-	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod[1:]); err == nil || err.Error() != "the gRPC method does not start with a slash" {
+	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod[1:]); err == nil ||
+		err.Error() != "the gRPC method does not start with a slash" {
 		t.Errorf("%+v, %v", r, err)
 	}
 }
@@ -101,8 +115,12 @@ func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 		return func(context.Context) (string, error) { return id, err }
 	}
 	unverified := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{{}}}
-	both := &x509.Certificate{URIs: []*url.URL{{Scheme: "spiffe", Host: "td", Path: "/a"}, {Scheme: "spiffe", Host: "td", Path: "/b"}}}
-	two := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{both}, VerifiedChains: [][]*x509.Certificate{{both}}}
+	both := &x509.Certificate{
+		URIs: []*url.URL{{Scheme: "spiffe", Host: "td", Path: "/a"}, {Scheme: "spiffe", Host: "td", Path: "/b"}},
+	}
+	two := &tls.ConnectionState{
+		PeerCertificates: []*x509.Certificate{both}, VerifiedChains: [][]*x509.Certificate{{both}},
+	}
 	for _, c := range []struct {
 		name       string
 		o          grpcauthz.Options
@@ -111,29 +129,59 @@ func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 	}{
 		{name: "a good one", ctx: incomingContext(tcpPeer(nil))},
 		{name: "no host", ctx: context.Background(), wantReason: "must have exactly one host"},
-		{name: "two hosts", ctx: incomingContext(nil, ":authority", "other.example"), wantReason: "must have exactly one host"},
-		{name: "an identity", o: grpcauthz.Options{Identity: identity(webIdentity, nil)}, ctx: incomingContext(tcpPeer(nil))},
+		{
+			name: "two hosts", ctx: incomingContext(nil, ":authority", "other.example"),
+			wantReason: "must have exactly one host",
+		},
+		{
+			name: "an identity", o: grpcauthz.Options{Identity: identity(webIdentity, nil)},
+			ctx: incomingContext(tcpPeer(nil)),
+		},
 		{name: "nobody", o: grpcauthz.Options{Identity: identity("", nil)}, ctx: incomingContext(tcpPeer(nil))},
-		{name: "an identity of another form", o: grpcauthz.Options{Identity: identity("front", nil)}, ctx: incomingContext(tcpPeer(nil)), wantReason: "front"},
-		{name: "no answer about the identity", o: grpcauthz.Options{Identity: identity(webIdentity, failed)}, ctx: incomingContext(tcpPeer(nil)), wantReason: failed.Error()},
-		{name: "an identity beside a certificate that nobody verified", o: grpcauthz.Options{Identity: identity(webIdentity, nil)}, ctx: incomingContext(tcpPeer(unverified))},
+		{
+			name: "an identity of another form", o: grpcauthz.Options{Identity: identity("front", nil)},
+			ctx: incomingContext(tcpPeer(nil)), wantReason: "front",
+		},
+		{
+			name: "no answer about the identity", o: grpcauthz.Options{Identity: identity(webIdentity, failed)},
+			ctx: incomingContext(tcpPeer(nil)), wantReason: failed.Error(),
+		},
+		{
+			name: "an identity beside a certificate that nobody verified",
+			o:    grpcauthz.Options{Identity: identity(webIdentity, nil)}, ctx: incomingContext(tcpPeer(unverified)),
+		},
 		{name: "a certificate of two identities", ctx: incomingContext(tcpPeer(two)), wantReason: "2 SPIFFE IDs"},
-		{name: "claims", o: grpcauthz.Options{Claims: func(context.Context) (map[string]any, error) { return map[string]any{"a": "b"}, nil }}, ctx: incomingContext(tcpPeer(nil))},
-		{name: "claims that are none", o: grpcauthz.Options{Claims: func(context.Context) (map[string]any, error) { return map[string]any{"a": func() {}}, nil }}, ctx: incomingContext(tcpPeer(nil)), wantReason: "claim"},
-		{name: "no answer about claims", o: grpcauthz.Options{Claims: func(context.Context) (map[string]any, error) { return nil, failed }}, ctx: incomingContext(tcpPeer(nil)), wantReason: failed.Error()},
+		{
+			name: "claims", o: grpcauthz.Options{
+				Claims: func(context.Context) (map[string]any, error) { return map[string]any{"a": "b"}, nil },
+			}, ctx: incomingContext(tcpPeer(nil)),
+		},
+		{
+			name: "claims that are none", o: grpcauthz.Options{
+				Claims: func(context.Context) (map[string]any, error) { return map[string]any{"a": func() {}}, nil },
+			}, ctx: incomingContext(tcpPeer(nil)), wantReason: "claim",
+		},
+		{
+			name: "no answer about claims", o: grpcauthz.Options{
+				Claims: func(context.Context) (map[string]any, error) { return nil, failed },
+			}, ctx: incomingContext(tcpPeer(nil)), wantReason: failed.Error(),
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var log bytes.Buffer
 			c.o.Log = slog.New(slog.NewTextHandler(&log, nil))
 			served := false
-			_, err := c.o.UnaryServerInterceptor(loadPolicy(t, `{rules: [{}]}`))(c.ctx, nil, &grpc.UnaryServerInfo{FullMethod: cartAddMethod}, func(context.Context, any) (any, error) {
-				served = true
-				return nil, nil //nolint:nilnil // nobody looks at it
-			})
+			_, err := c.o.UnaryServerInterceptor(loadPolicy(t, `{rules: [{}]}`))(c.ctx, nil,
+				&grpc.UnaryServerInfo{FullMethod: cartAddMethod}, func(context.Context, any) (any, error) {
+					served = true
+					return nil, nil //nolint:nilnil // nobody looks at it
+				})
 			if served != (c.wantReason == "") || served != (err == nil) {
 				t.Fatalf("served: %t, %v", served, err)
 			}
-			if err != nil && (status.Code(err) != codes.PermissionDenied || status.Convert(err).Message() != "RBAC: access denied" || !strings.Contains(log.String(), c.wantReason)) {
+			if err != nil && (status.Code(err) != codes.PermissionDenied ||
+				status.Convert(err).Message() != "RBAC: access denied" ||
+				!strings.Contains(log.String(), c.wantReason)) {
 				t.Errorf("%v; log %s", err, log.String())
 			}
 		})
@@ -152,11 +200,15 @@ func TestDenialLogContents(t *testing.T) {
 		ctx  context.Context
 		want []string
 	}{
-		{incomingContext(tcpPeer(nil)), []string{`request="POST /shop.Cart/Add"`, "host=shop.example:443", "address=10.0.0.1:4000"}},
+		{
+			incomingContext(tcpPeer(nil)),
+			[]string{`request="POST /shop.Cart/Add"`, "host=shop.example:443", "address=10.0.0.1:4000"},
+		},
 		{incomingContext(unverified), []string{"not verified by crypto/tls: see Options.Identity"}},
 	} {
 		log.Reset()
-		if _, err := intercept(c.ctx, nil, &grpc.UnaryServerInfo{FullMethod: cartAddMethod}, nil); status.Code(err) != codes.PermissionDenied {
+		if _, err := intercept(c.ctx, nil, &grpc.UnaryServerInfo{FullMethod: cartAddMethod},
+			nil); status.Code(err) != codes.PermissionDenied {
 			t.Fatal(err)
 		}
 		for _, want := range c.want {
@@ -176,11 +228,14 @@ func TestIdentityHintOnlyWhenRelevant(t *testing.T) {
 	}{
 		"no TLS":         {},
 		"no certificate": {state: &tls.ConnectionState{}},
-		"it is set":      {grpcauthz.Options{Identity: func(context.Context) (string, error) { return webIdentity, nil }}, unverified},
+		"it is set": {
+			grpcauthz.Options{Identity: func(context.Context) (string, error) { return webIdentity, nil }}, unverified,
+		},
 	} {
 		var log bytes.Buffer
 		c.o.Log = slog.New(slog.NewTextHandler(&log, nil))
-		_, err := c.o.UnaryServerInterceptor(loadPolicy(t, `{}`))(incomingContext(tcpPeer(c.state)), nil, &grpc.UnaryServerInfo{FullMethod: cartAddMethod}, nil)
+		_, err := c.o.UnaryServerInterceptor(loadPolicy(t, `{}`))(incomingContext(tcpPeer(c.state)), nil,
+			&grpc.UnaryServerInfo{FullMethod: cartAddMethod}, nil)
 		if status.Code(err) != codes.PermissionDenied || strings.Contains(log.String(), "Options.Identity") {
 			t.Errorf("%s: %v; log %s", name, err, log.String())
 		}

@@ -49,12 +49,13 @@ func ExampleOptions_Middleware() {
 		fmt.Println(err)
 		return
 	}
-	log := slog.New(slog.NewTextHandler(os.Stdout, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
-		if a.Key == "reason" {
-			return a
-		}
-		return slog.Attr{}
-	}}))
+	log := slog.New(slog.NewTextHandler(os.Stdout,
+		&slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+			if a.Key == "reason" {
+				return a
+			}
+			return slog.Attr{}
+		}}))
 	handler := httpauthz.Options{Log: log}.Middleware(http.NotFoundHandler(), policies)
 	handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/cart/1", nil))
 	// Output:

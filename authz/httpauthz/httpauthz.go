@@ -118,8 +118,10 @@ func (o *Options) logDenial(r *http.Request, v guard.Decision) {
 		log = slog.Default()
 	}
 	source, _ := o.clientIdentity(r) // what is wrong with it is the reason
-	log.LogAttrs(r.Context(), slog.LevelInfo, v.Message(), slog.String("request", r.Method+" "+r.URL.EscapedPath()), slog.String("host", r.Host),
-		slog.String("source", source), slog.String("address", r.RemoteAddr), slog.String("policy", v.Policy), slog.String("reason", v.Reason))
+	log.LogAttrs(r.Context(), slog.LevelInfo, v.Message(), slog.String("request", r.Method+" "+r.URL.EscapedPath()),
+		slog.String("host", r.Host),
+		slog.String("source", source), slog.String("address", r.RemoteAddr), slog.String("policy", v.Policy),
+		slog.String("reason", v.Reason))
 }
 
 func (o *Options) sendDenial(w http.ResponseWriter, r *http.Request, status int, v guard.Decision) {

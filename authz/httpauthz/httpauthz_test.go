@@ -35,7 +35,9 @@ func loadPolicies(t testing.TB, rules ...string) authz.Chain {
 	var b strings.Builder
 	for i, r := range rules {
 		action, rule, _ := strings.Cut(r, ": ")
-		fmt.Fprintf(&b, "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: p%d, namespace: shop}\nspec: {action: %s, rules: [%s]}\n---\n", i, action, rule)
+		fmt.Fprintf(&b,
+			"apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: p%d, namespace: "+
+				"shop}\nspec: {action: %s, rules: [%s]}\n---\n", i, action, rule)
 	}
 	chain, err := policyfile.Options{FS: fstest.MapFS{"p.yaml": {Data: []byte(b.String())}}}.Load("p.yaml")
 	if err != nil {
@@ -64,10 +66,14 @@ func (l *syncLogBuffer) drain() string {
 }
 
 // seen says which path the handler behind the guard would route by.
-var echoPathHandler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.URL.Path, " ", r.RequestURI) })
+var echoPathHandler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	fmt.Fprint(w, r.URL.Path, " ", r.RequestURI)
+})
 
 // serve starts a guarded TLS server.
-func startServer(t testing.TB, ca *testpki.Certificate, o httpauthz.Options, source httpauthz.Source) (*httptest.Server, *syncLogBuffer) {
+func startServer(
+	t testing.TB, ca *testpki.Certificate, o httpauthz.Options, source httpauthz.Source,
+) (*httptest.Server, *syncLogBuffer) {
 	t.Helper()
 	log := &syncLogBuffer{}
 	o.Log = slog.New(slog.NewTextHandler(log, nil))
@@ -86,7 +92,9 @@ func startServer(t testing.TB, ca *testpki.Certificate, o httpauthz.Options, sou
 // get asks as a client with the identities, and returns status and body.
 func sendRequestAs(t testing.TB, ca *testpki.Certificate, method, target string, uris ...string) (int, string) {
 	t.Helper()
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: ca.ClientConfig(uris...), DisableKeepAlives: true}}
+	client := &http.Client{
+		Transport: &http.Transport{TLSClientConfig: ca.ClientConfig(uris...), DisableKeepAlives: true},
+	}
 	request, err := http.NewRequestWithContext(context.Background(), method, target, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -113,7 +121,10 @@ func TestIdentityFromCertificate(t *testing.T) {
 		log    string // a part of it
 	}{
 		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, []string{webIdentity}, 200, ""},
-		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, []string{evilIdentity}, 403, `source principal is \"cluster.local/ns/evil/sa/x\", expected namespace \"web\"`},
+		{
+			`ALLOW: {from: [{source: {namespaces: [web]}}]}`, []string{evilIdentity}, 403,
+			`source principal is \"cluster.local/ns/evil/sa/x\", expected namespace \"web\"`,
+		},
 		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, nil, 403, "source principal is"},
 		{`ALLOW: {from: [{source: {notNamespaces: [evil]}}]}`, []string{webIdentity}, 200, ""},
 		{`ALLOW: {from: [{source: {notNamespaces: [evil]}}]}`, nil, 403, "source principal is unknown"},
@@ -123,7 +134,10 @@ func TestIdentityFromCertificate(t *testing.T) {
 		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, nil, 200, ""},
 		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{webIdentity, evilIdentity}, 403, "2 SPIFFE IDs"},
 		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{"https://web.example"}, 200, ""},
-		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{"spiffe://cluster.local/ns/web/../evil"}, 403, "not a valid SPIFFE ID"},
+		{
+			`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{"spiffe://cluster.local/ns/web/../evil"}, 403,
+			"not a valid SPIFFE ID",
+		},
 	} {
 		s, log := startServer(t, ca, httpauthz.Options{}, loadPolicies(t, c.policy))
 		got, body := sendRequestAs(t, ca, "GET", s.URL+"/x", c.uris...)
@@ -140,7 +154,9 @@ func TestIdentityFromCertificate(t *testing.T) {
 func TestUnverifiedCertificate(t *testing.T) {
 	ca, other := testpki.NewCA("test"), testpki.NewCA("test")
 	log := &syncLogBuffer{}
-	s := httptest.NewUnstartedServer(httpauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}.Middleware(echoPathHandler, loadPolicies(t, `ALLOW: {from: [{source: {namespaces: [web]}}]}`)))
+	s := httptest.NewUnstartedServer(httpauthz.Options{
+		Log: slog.New(slog.NewTextHandler(log, nil)),
+	}.Middleware(echoPathHandler, loadPolicies(t, `ALLOW: {from: [{source: {namespaces: [web]}}]}`)))
 	s.TLS = ca.ServerConfig()
 	s.TLS.ClientAuth = tls.RequireAnyClientCert
 	s.StartTLS()
@@ -161,7 +177,8 @@ func TestUnverifiedCertificate(t *testing.T) {
 
 // What a client may write on the wire to be taken for another request than it is.
 func TestAmbiguousRequests(t *testing.T) {
-	guard := loadPolicies(t, `DENY: {to: [{operation: {paths: ["/admin*", "/pub/@me"]}}]}`, `ALLOW: {to: [{operation: {hosts: [shop], paths: ["/admin*", "/pub/*", /]}}]}`)
+	guard := loadPolicies(t, `DENY: {to: [{operation: {paths: ["/admin*", "/pub/@me"]}}]}`,
+		`ALLOW: {to: [{operation: {hosts: [shop], paths: ["/admin*", "/pub/*", /]}}]}`)
 	s, log := startServer(t, nil, httpauthz.Options{}, guard)
 	for _, c := range []struct{ request, status, body string }{
 		{"GET /pub/x HTTP/1.1\r\nHost: shop\r\n", "200", "/pub/x /pub/x"},
@@ -227,7 +244,8 @@ func TestConflictingHostHeaderIsRejected(t *testing.T) {
 	r := httptest.NewRequest("GET", "/", nil)
 	r.Host, r.Header = "shop", http.Header{"Host": {"other"}}
 	w := httptest.NewRecorder()
-	httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(echoPathHandler, loadPolicies(t, `ALLOW: {}`)).ServeHTTP(w, r)
+	httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(echoPathHandler,
+		loadPolicies(t, `ALLOW: {}`)).ServeHTTP(w, r)
 	if w.Code != 400 {
 		t.Error(w.Code)
 	}
@@ -255,11 +273,14 @@ spec: {action: CUSTOM, provider: {name: opa}, rules: [{to: [{operation: {paths: 
 		want   int
 		log    string
 	}{
-		{nil, "/", 403, "no policies are loaded"}, {authz.Chain(nil), "/", 403, "no policies are loaded"}, {authz.Chain{{}}, "/", 403, "no policies are loaded"},
-		{custom, "/asked", 403, "CUSTOM policy shop/ask rules[0] matched, but this middleware cannot call"}, {custom, "/%61sked", 403, "cannot call extension providers"}, {custom, "/", 200, ""},
+		{nil, "/", 403, "no policies are loaded"}, {authz.Chain(nil), "/", 403, "no policies are loaded"},
+		{authz.Chain{{}}, "/", 403, "no policies are loaded"},
+		{custom, "/asked", 403, "CUSTOM policy shop/ask rules[0] matched, but this middleware cannot call"},
+		{custom, "/%61sked", 403, "cannot call extension providers"}, {custom, "/", 200, ""},
 	} {
 		w, log := httptest.NewRecorder(), &syncLogBuffer{}
-		httpauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}.Middleware(echoPathHandler, c.source).ServeHTTP(w, httptest.NewRequest("GET", c.path, nil))
+		httpauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}.Middleware(echoPathHandler,
+			c.source).ServeHTTP(w, httptest.NewRequest("GET", c.path, nil))
 		if text := log.drain(); w.Code != c.want || !strings.Contains(text, c.log) || w.Code == 200 && text != "" {
 			t.Errorf("%v %s: %d, want %d; log %s", c.source, c.path, w.Code, c.want, text)
 		}
@@ -271,12 +292,15 @@ func TestRequestAttributes(t *testing.T) {
 	r := httptest.NewRequest("PUT", "https://shop.example/a/./b?q=1", nil)
 	r.RemoteAddr = "10.0.0.9:1234"
 	r.Header = http.Header{"X-Team": {"a", "b"}, "X-Forwarded-For": {"1.1.1.1, 192.0.2.7", "10.0.0.8"}}
-	r = r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.IPv4(10, 1, 1, 1), Port: 8080}))
+	r = r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey,
+		&net.TCPAddr{IP: net.IPv4(10, 1, 1, 1), Port: 8080}))
 	o := httpauthz.Options{
 		TrustedProxies: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, Port: 80,
 		Identity: func(*http.Request) (string, error) { return webIdentity, nil },
 		Claims: func(*http.Request) (map[string]any, error) {
-			return map[string]any{"iss": "https://issuer", "sub": "ann", "aud": []string{"shop"}, "scope": "read write"}, nil
+			return map[string]any{
+				"iss": "https://issuer", "sub": "ann", "aud": []string{"shop"}, "scope": "read write",
+			}, nil
 		},
 	}
 	for _, c := range []struct {

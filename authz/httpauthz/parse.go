@@ -51,7 +51,8 @@ func (o *Options) parseRequest(r *http.Request) (*parsedRequest, *requestError) 
 	}
 	r = stripUnsafeUpgrades(r)
 	out := &parsedRequest{forwardRequest: r, attributes: &authz.Request{
-		HTTP: true, Method: r.Method, Scheme: "http", Authority: r.Host, PathNormalized: true, Headers: httpHeaders(r.Header), Destination: o.destination(r),
+		HTTP: true, Method: r.Method, Scheme: "http", Authority: r.Host, PathNormalized: true,
+		Headers: httpHeaders(r.Header), Destination: o.destination(r),
 	}}
 	if err := o.parseTarget(r, out); err != nil {
 		return nil, err
@@ -184,7 +185,9 @@ func (o *Options) setClientAddresses(r *http.Request, into *authz.Request) {
 	direct := peer.Addr().Unmap()
 	into.SourceIP, into.DirectRemoteIP = direct, direct
 	trusted := func(a netip.Addr) bool {
-		return slices.ContainsFunc(o.TrustedProxies, func(p netip.Prefix) bool { return p.Contains(a.Unmap().WithZone("")) })
+		return slices.ContainsFunc(o.TrustedProxies, func(p netip.Prefix) bool {
+			return p.Contains(a.Unmap().WithZone(""))
+		})
 	}
 	client, err := guard.ClientAddress(direct, r.Header["X-Forwarded-For"], trusted)
 	if err != nil {

@@ -72,11 +72,13 @@ func TestHostValidation(t *testing.T) {
 	}{
 		{"shop.example", nil, true}, {"shop.example:80", []string{"shop.example:80"}, true}, {"[::1]:80", nil, true},
 		{"", nil, false}, {"shop.example", []string{"shop.example", "other.example"}, false},
-		{"a/b", nil, false}, {`a\b`, nil, false}, {"a@b", nil, false}, {"a?b", nil, false}, {"a#b", nil, false}, {"a,b", nil, false}, {"a b", nil, false}, {"a\tb", nil, false},
+		{"a/b", nil, false}, {`a\b`, nil, false}, {"a@b", nil, false}, {"a?b", nil, false}, {"a#b", nil, false},
+		{"a,b", nil, false}, {"a b", nil, false}, {"a\tb", nil, false},
 	} {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.Host, r.Header["Host"] = c.host, c.header
-		if got, err := (httpauthz.Options{}).Request(r); (err == nil) != c.good || err == nil && got.Authority != c.host {
+		if got, err := (httpauthz.Options{}).Request(r); (err == nil) != c.good ||
+			err == nil && got.Authority != c.host {
 			t.Errorf("%q %q: %v", c.host, c.header, err)
 		}
 	}
@@ -90,7 +92,8 @@ func TestSchemeAndServerName(t *testing.T) {
 	}{{nil, "http", ""}, {&tls.ConnectionState{ServerName: "Shop.Example"}, "https", "shop.example"}} {
 		r := httptest.NewRequest(http.MethodGet, "/", nil)
 		r.TLS = c.state
-		if got, err := (httpauthz.Options{}).Request(r); err != nil || got.Scheme != c.scheme || got.ServerName != c.name {
+		if got, err := (httpauthz.Options{}).Request(r); err != nil || got.Scheme != c.scheme ||
+			got.ServerName != c.name {
 			t.Errorf("%s: %+v, %v", c.scheme, got, err)
 		}
 	}
@@ -105,11 +108,27 @@ func TestClientAndDestinationAddresses(t *testing.T) {
 		port                            uint16
 		direct, client, also, connected string
 	}{
-		{desc: "a client", remote: "192.0.2.1:4000", local: &net.TCPAddr{IP: net.ParseIP("10.0.0.2"), Port: 8080}, direct: "192.0.2.1", client: "192.0.2.1", connected: "10.0.0.2:8080"},
-		{desc: "another port outside", remote: "[::ffff:192.0.2.1]:4000", local: &net.TCPAddr{IP: net.ParseIP("10.0.0.2"), Port: 8080}, port: 80, direct: "192.0.2.1", client: "192.0.2.1", connected: "10.0.0.2:80"},
-		{desc: "a stranger's header", remote: "192.0.2.1:4000", forwarded: "198.51.100.1", direct: "192.0.2.1", client: "192.0.2.1"},
-		{desc: "a proxy's header", remote: "10.0.0.1:4000", forwarded: "198.51.100.1, 10.0.0.9", direct: "10.0.0.1", client: "198.51.100.1", also: "10.0.0.1"},
-		{desc: "a proxy's header that says nothing", remote: "10.0.0.1:4000", forwarded: "unknown", direct: "10.0.0.1", client: ""},
+		{
+			desc: "a client", remote: "192.0.2.1:4000", local: &net.TCPAddr{IP: net.ParseIP("10.0.0.2"), Port: 8080},
+			direct: "192.0.2.1", client: "192.0.2.1", connected: "10.0.0.2:8080",
+		},
+		{
+			desc: "another port outside", remote: "[::ffff:192.0.2.1]:4000",
+			local: &net.TCPAddr{IP: net.ParseIP("10.0.0.2"), Port: 8080}, port: 80, direct: "192.0.2.1",
+			client: "192.0.2.1", connected: "10.0.0.2:80",
+		},
+		{
+			desc: "a stranger's header", remote: "192.0.2.1:4000", forwarded: "198.51.100.1", direct: "192.0.2.1",
+			client: "192.0.2.1",
+		},
+		{
+			desc: "a proxy's header", remote: "10.0.0.1:4000", forwarded: "198.51.100.1, 10.0.0.9", direct: "10.0.0.1",
+			client: "198.51.100.1", also: "10.0.0.1",
+		},
+		{
+			desc: "a proxy's header that says nothing", remote: "10.0.0.1:4000", forwarded: "unknown",
+			direct: "10.0.0.1", client: "",
+		},
 		{desc: "a Unix socket", remote: "@", local: &net.UnixAddr{Name: "/s", Net: "unix"}, port: 80},
 	} {
 		r := httptest.NewRequest("GET", "/", nil)
@@ -120,7 +139,9 @@ func TestClientAndDestinationAddresses(t *testing.T) {
 		if c.forwarded != "" {
 			r.Header.Set("X-Forwarded-For", c.forwarded)
 		}
-		got, err := httpauthz.Options{Port: c.port, TrustedProxies: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}.Request(r)
+		got, err := httpauthz.Options{
+			Port: c.port, TrustedProxies: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
+		}.Request(r)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -153,9 +174,12 @@ func TestIdentityAndClaimsErrors(t *testing.T) {
 		failed.Error():          {Identity: func(*http.Request) (string, error) { return "spiffe://a/b", failed }},
 		"not a valid SPIFFE ID": {Identity: func(*http.Request) (string, error) { return "front", nil }},
 		"is down":               {Claims: func(*http.Request) (map[string]any, error) { return nil, failed }},
-		"invalid token claims":  {Claims: func(*http.Request) (map[string]any, error) { return map[string]any{"a": func() {}}, nil }},
+		"invalid token claims": {
+			Claims: func(*http.Request) (map[string]any, error) { return map[string]any{"a": func() {}}, nil },
+		},
 	} {
-		if got, err := o.Request(httptest.NewRequest("GET", "/", nil)); err == nil || got != nil || !strings.Contains(err.Error(), desc) {
+		if got, err := o.Request(httptest.NewRequest("GET", "/", nil)); err == nil || got != nil ||
+			!strings.Contains(err.Error(), desc) {
 			t.Errorf("%s: %v", desc, err)
 		}
 	}

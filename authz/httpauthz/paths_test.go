@@ -38,7 +38,10 @@ func TestDenyMatchesEveryPathInterpretation(t *testing.T) {
 		{"/@me", "/@me /%40me"},
 		{"/%40me", "/@me /%40me"},
 		{"/a;b", "/a;b /a%3Bb"},
-		{"/admin", "/admin /admin/ //admin /%61dmin /x/../admin /x%2F..%2Fadmin /x/..%5Cadmin /%2561dmin /x/%252e%252e/admin /admin%3Fx /admin%23x /admin%2F"},
+		{
+			"/admin", "/admin /admin/ //admin /%61dmin /x/../admin /x%2F..%2Fadmin /x/..%5Cadmin /%2561dmin " +
+				"/x/%252e%252e/admin /admin%3Fx /admin%23x /admin%2F",
+		},
 		{"/100%/admin", "/100%25/admin /100%25/%2561dmin"}, // what is decoded twice has a "%" that begins nothing
 		{"/100%/admin", "/100%25/admi%256e"},
 		{"/a b/", "/a%20b/"},
@@ -53,7 +56,8 @@ func TestDenyMatchesEveryPathInterpretation(t *testing.T) {
 					t.Errorf("%s %s: %s gets %d", how, c.denied, target, code)
 				}
 			}
-			if code, _ := serveTarget(t, loadPolicies(t, `DENY: {to: [{operation: {paths: [/other]}}]}`), target); code != http.StatusOK {
+			if code, _ := serveTarget(t, loadPolicies(t, `DENY: {to: [{operation: {paths: [/other]}}]}`),
+				target); code != http.StatusOK {
 				t.Errorf("%s gets %d where nothing denies it", target, code)
 			}
 		}
@@ -82,7 +86,8 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 		{"/pub/*", "/pub/" + strings.Repeat("a/", 4<<10), 400},
 		{"/pub/*", "/pub/" + strings.Repeat("a", 16<<10), 200},
 	} {
-		if got, body := serveTarget(t, loadPolicies(t, fmt.Sprintf(`ALLOW: {to: [{operation: {paths: [%q]}}]}`, c.allowed)), c.target); got != c.want {
+		if got, body := serveTarget(t, loadPolicies(t,
+			fmt.Sprintf(`ALLOW: {to: [{operation: {paths: [%q]}}]}`, c.allowed)), c.target); got != c.want {
 			t.Errorf("ALLOW of %s: %.40s gets %d %.60s, want %d", c.allowed, c.target, got, body, c.want)
 		}
 	}
@@ -111,7 +116,8 @@ func TestOtherPathSpellings(t *testing.T) {
 
 // A client whose request has no certain meaning is told no more than the status.
 func TestBadRequestBodyRevealsNoReason(t *testing.T) {
-	if code, body := serveTarget(t, loadPolicies(t, `ALLOW: {}`), "/%00"); code != http.StatusBadRequest || body != "Bad Request\n" {
+	if code, body := serveTarget(t, loadPolicies(t, `ALLOW: {}`), "/%00"); code != http.StatusBadRequest ||
+		body != "Bad Request\n" {
 		t.Errorf("%d %q", code, body)
 	}
 }
@@ -132,7 +138,8 @@ func serveTarget(t *testing.T, source httpauthz.Source, target string) (int, str
 
 // FuzzPath: whatever a handler makes of the target, it is no path that is denied.
 func FuzzPath(f *testing.F) {
-	for _, s := range []string{"/a/../admin", "/%2e%2e/admin", "//admin/", "/a%2f..%5Cadmin", "/admin;x", "/.//admin", "/%25%32%66admin", "/a?/admin", "/%41dmin/..;/admin", "/x%3ay%40z",
+	for _, s := range []string{"/a/../admin", "/%2e%2e/admin", "//admin/", "/a%2f..%5Cadmin", "/admin;x", "/.//admin",
+		"/%25%32%66admin", "/a?/admin", "/%41dmin/..;/admin", "/x%3ay%40z",
 		"/caf%C3%A9", "/caf\xc3\xa9/", "/a%20b%3fx", "/%2561dmin%3Fx", "/a%%20b", "/b%5C..%5ca%20b"} {
 		f.Add(s)
 	}
@@ -144,7 +151,9 @@ func FuzzPath(f *testing.F) {
 		}
 		r := httptest.NewRequest("GET", "/", nil)
 		r.URL, r.RequestURI = u, target
-		httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		httpauthz.Options{
+			Log: slog.New(slog.DiscardHandler),
+		}.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			read := []string{r.URL.Path, r.URL.EscapedPath(), strings.ReplaceAll(r.URL.Path, `\`, "/")}
 			if again, err := url.Parse("http://other" + r.URL.Path); err == nil {
 				read = append(read, again.Path)
@@ -167,19 +176,25 @@ func TestUnsafeUpgradesAreStripped(t *testing.T) {
 		offered = r.Header.Get("Upgrade")
 		_, _ = io.WriteString(w, r.Proto)
 	})
-	takesH2C := h2c.NewHandler(app, &http2.Server{}) //nolint:staticcheck // deprecated, and what servers have behind the guard
-	s := httptest.NewServer(httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(takesH2C, loadPolicies(t, `DENY: {to: [{operation: {paths: [/admin]}}]}`)))
+	takesH2C := h2c.NewHandler(app,
+		&http2.Server{}) //nolint:staticcheck // deprecated, and what servers have behind the guard
+	s := httptest.NewServer(httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(takesH2C,
+		loadPolicies(t, `DENY: {to: [{operation: {paths: [/admin]}}]}`)))
 	defer s.Close()
 	for _, c := range []struct{ upgrade, reaches string }{
-		{"h2c", ""}, {"H2C", ""}, {"websocket, h2c", "websocket"}, {"x\r\nUpgrade: h2c", "x"}, {"TLS/1.2", ""}, {"HTTP/2.0", ""}, {"websocket", "websocket"},
+		{"h2c", ""}, {"H2C", ""}, {"websocket, h2c", "websocket"}, {"x\r\nUpgrade: h2c", "x"}, {"TLS/1.2", ""},
+		{"HTTP/2.0", ""}, {"websocket", "websocket"},
 	} {
-		status, body := sendRawRequest(t, s.Listener.Addr().String(), "GET / HTTP/1.1\r\nHost: shop\r\nConnection: Upgrade, HTTP2-Settings\r\nHTTP2-Settings: AAMAAABkAAQCAAAAAAIAAAAA\r\nUpgrade: "+c.upgrade+"\r\n")
+		status, body := sendRawRequest(t, s.Listener.Addr().String(),
+			"GET / HTTP/1.1\r\nHost: shop\r\nConnection: Upgrade, HTTP2-Settings\r\nHTTP2-Settings: "+
+				"AAMAAABkAAQCAAAAAAIAAAAA\r\nUpgrade: "+c.upgrade+"\r\n")
 		if status != "200 OK" || body != "HTTP/1.1" || offered != c.reaches {
 			t.Errorf("%q: %s %q, and the handler is offered %q, want %q", c.upgrade, status, body, offered, c.reaches)
 		}
 	}
 	// HTTP/2 without asking, which net/http hands to the handler as a request.
-	if status, _ := sendRawRequest(t, s.Listener.Addr().String(), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"); !strings.HasPrefix(status, "400") {
+	if status, _ := sendRawRequest(t, s.Listener.Addr().String(),
+		"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"); !strings.HasPrefix(status, "400") {
 		t.Error(status)
 	}
 }
@@ -199,7 +214,8 @@ func TestRequestIsNotChanged(t *testing.T) {
 // The next handler gets the request itself where nothing has to change, and else a copy without what policy has not seen.
 func TestRequestPassedToNextHandler(t *testing.T) {
 	var got *http.Request
-	guarded := httpauthz.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r }), loadPolicies(t, `ALLOW: {}`))
+	guarded := httpauthz.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r }),
+		loadPolicies(t, `ALLOW: {}`))
 	for _, c := range []struct {
 		name         string
 		url          url.URL
@@ -207,10 +223,17 @@ func TestRequestPassedToNextHandler(t *testing.T) {
 		same         bool
 	}{
 		{name: "a plain request", url: url.URL{Path: "/a"}, same: true},
-		{"a WebSocket", url.URL{Path: "/a"}, http.Header{"Upgrade": {"websocket"}}, http.Header{"Upgrade": {"websocket"}}, true},
+		{
+			"a WebSocket", url.URL{Path: "/a"}, http.Header{"Upgrade": {"websocket"}},
+			http.Header{"Upgrade": {"websocket"}}, true,
+		},
 		{name: "a host in the target", url: url.URL{Host: "other", Path: "/a"}},
 		{name: "a scheme in the target", url: url.URL{Scheme: "https", Path: "/a"}},
-		{"an offer of h2c", url.URL{Path: "/a"}, http.Header{"Upgrade": {"h2c"}, "Http2-Settings": {"AA"}, "X-A": {"a"}}, http.Header{"X-A": {"a"}}, false},
+		{
+			"an offer of h2c", url.URL{Path: "/a"}, http.Header{
+				"Upgrade": {"h2c"}, "Http2-Settings": {"AA"}, "X-A": {"a"},
+			}, http.Header{"X-A": {"a"}}, false,
+		},
 	} {
 		r := httptest.NewRequest(http.MethodGet, "/a", nil)
 		r.URL, r.Header, got = &c.url, c.sent, nil

@@ -15,7 +15,9 @@ const (
 	istioGroup   = "networking.istio.io"
 )
 
-var targetGroupByKind = map[string]string{"Service": "", "ServiceEntry": istioGroup, "Gateway": gatewayGroup, "GatewayClass": gatewayGroup}
+var targetGroupByKind = map[string]string{
+	"Service": "", "ServiceEntry": istioGroup, "Gateway": gatewayGroup, "GatewayClass": gatewayGroup,
+}
 
 // attachable is a policy of either kind.
 type attachablePolicy interface {
@@ -77,7 +79,8 @@ func (t *Target) isReferencedBy(ref *typev1beta1.PolicyTargetReference, namespac
 			return o.Kind == ref.GetKind() && o.Name == ref.GetName() && o.Namespace == namespace
 		})
 	case "GatewayClass":
-		return t.Workload == nil && t.Version.scopesGatewayRefs() && namespace == t.RootNamespace && ref.GetName() == WaypointClass
+		return t.Workload == nil && t.Version.scopesGatewayRefs() && namespace == t.RootNamespace &&
+			ref.GetName() == WaypointClass
 	}
 	if t.Gateway.Name == "" || ref.GetName() != t.Gateway.Name {
 		return false

@@ -20,7 +20,10 @@ func TestGatewayClassAttachment(t *testing.T) {
 		{Newest, "infra", WaypointClass, false},
 		{V124, "istio-system", WaypointClass, false},
 	} {
-		waypoint := Target{Gateway: Object{Group: gatewayGroup, Kind: "Gateway", Namespace: "infra", Name: "waypoint"}, Version: c.version, RootNamespace: "istio-system"}
+		waypoint := Target{
+			Gateway: Object{Group: gatewayGroup, Kind: "Gateway", Namespace: "infra", Name: "waypoint"},
+			Version: c.version, RootNamespace: "istio-system",
+		}
 		got := waypoint.exclusionReason("AuthorizationPolicy", c.namespace, &securityv1beta1.AuthorizationPolicy{
 			TargetRefs: []*typev1beta1.PolicyTargetReference{{Group: gatewayGroup, Kind: "GatewayClass", Name: c.name}},
 		})
@@ -34,13 +37,20 @@ func TestGatewayClassAttachment(t *testing.T) {
 func TestWorkloadAttachment(t *testing.T) {
 	ref := func(kind, name string) *securityv1beta1.AuthorizationPolicy {
 		group := map[string]string{"Gateway": gatewayGroup, "GatewayClass": gatewayGroup}[kind]
-		return &securityv1beta1.AuthorizationPolicy{TargetRefs: []*typev1beta1.PolicyTargetReference{{Group: group, Kind: kind, Name: name}}}
+		return &securityv1beta1.AuthorizationPolicy{
+			TargetRefs: []*typev1beta1.PolicyTargetReference{{Group: group, Kind: kind, Name: name}},
+		}
 	}
 	selects := func(app string) *securityv1beta1.AuthorizationPolicy {
-		return &securityv1beta1.AuthorizationPolicy{Selector: &typev1beta1.WorkloadSelector{MatchLabels: map[string]string{"app": app}}}
+		return &securityv1beta1.AuthorizationPolicy{
+			Selector: &typev1beta1.WorkloadSelector{MatchLabels: map[string]string{"app": app}},
+		}
 	}
 	pods := &Workload{Namespace: "infra", Labels: map[string]string{"app": "gw"}, Mode: HasSidecar}
-	gateway := Target{Workload: pods, Gateway: Object{Group: gatewayGroup, Kind: "Gateway", Namespace: "infra", Name: "gw"}, Version: Newest, RootNamespace: "istio-system"}
+	gateway := Target{
+		Workload: pods, Gateway: Object{Group: gatewayGroup, Kind: "Gateway", Namespace: "infra", Name: "gw"},
+		Version: Newest, RootNamespace: "istio-system",
+	}
 	alone := Target{Workload: pods, Version: Newest, RootNamespace: "istio-system"}
 	for _, c := range []struct {
 		namespace        string
@@ -59,7 +69,8 @@ func TestWorkloadAttachment(t *testing.T) {
 	} {
 		for want, target := range map[string]*Target{"gateway " + c.ofGateway: &gateway, "alone " + c.alone: &alone} {
 			_, want, _ = strings.Cut(want, " ")
-			if got := target.exclusionReason("AuthorizationPolicy", c.namespace, c.policy); (got == "") != (want == "") || !strings.Contains(got, want) {
+			if got := target.exclusionReason("AuthorizationPolicy", c.namespace,
+				c.policy); (got == "") != (want == "") || !strings.Contains(got, want) {
 				t.Errorf("%s %v: %q, want %q", c.namespace, c.policy, got, want)
 			}
 		}
@@ -90,9 +101,14 @@ func TestGatewayAttachment(t *testing.T) {
 		{V124, tokens, service, "infra", "", true},
 		{V124, tokens, service, "shop", "", false},
 	} {
-		waypoint := Target{Gateway: Object{Namespace: "infra", Name: "waypoint"}, Objects: c.objects, Version: c.version, RootNamespace: "istio-system"}
+		waypoint := Target{
+			Gateway: Object{Namespace: "infra", Name: "waypoint"}, Objects: c.objects, Version: c.version,
+			RootNamespace: "istio-system",
+		}
 		got := waypoint.exclusionReason(c.kind, c.namespace, &securityv1beta1.AuthorizationPolicy{
-			TargetRefs: []*typev1beta1.PolicyTargetReference{{Group: gatewayGroup, Kind: "Gateway", Namespace: c.refNamespace, Name: "waypoint"}},
+			TargetRefs: []*typev1beta1.PolicyTargetReference{
+				{Group: gatewayGroup, Kind: "Gateway", Namespace: c.refNamespace, Name: "waypoint"},
+			},
 		})
 		if (got == "") != c.want {
 			t.Errorf("%+v: %q", c, got)

@@ -108,11 +108,14 @@ func (g *customGroup) buildFilters(providers map[string]*extAuthzProvider, group
 	switch {
 	case len(g.providers) > 1:
 		c.Provider = ""
-		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), but istiod %s supports only one", strings.Join(g.providers, ", "), t.Version)
+		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), but istiod %s "+
+			"supports only one", strings.Join(g.providers, ", "), t.Version)
 	case len(groups) > 1 && !t.MultipleProviders:
-		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), which requires %s on istiod", strings.Join(groups, ", "), multipleProvidersEnvVar)
+		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), which requires %s on istiod",
+			strings.Join(groups, ", "), multipleProvidersEnvVar)
 	case p == nil:
-		c.Bad = fmt.Sprintf("external authorization provider %q is not defined in meshConfig.extensionProviders", c.Provider)
+		c.Bad = fmt.Sprintf("external authorization provider %q is not defined in meshConfig.extensionProviders",
+			c.Provider)
 	case p.err != nil:
 		c.Bad = fmt.Sprintf("extension provider %q: %v", c.Provider, p.err)
 	}

@@ -35,7 +35,9 @@ func customPolicy(provider string) Policy {
 		ActionDetail: &securityv1beta1.AuthorizationPolicy_Provider{
 			Provider: &securityv1beta1.AuthorizationPolicy_ExtensionProvider{Name: provider},
 		},
-		Rules: []*securityv1beta1.Rule{{To: []*securityv1beta1.Rule_To{{Operation: &securityv1beta1.Operation{Ports: []string{"80"}}}}}},
+		Rules: []*securityv1beta1.Rule{
+			{To: []*securityv1beta1.Rule_To{{Operation: &securityv1beta1.Operation{Ports: []string{"80"}}}}},
+		},
 	}}
 }
 
@@ -50,8 +52,14 @@ func TestUnusableProviders(t *testing.T) {
 		want      string // "" for a provider that is asked
 	}{
 		{Newest, []string{good}, ""},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "default/a.b", "port": 65535, "pathPrefix": "/x"}}`}, ""},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "10.1.2.3", "port": 80}}`}, "service 10.1.2.3 not found in " +
+		{
+			Newest, []string{
+				`{"name": "p", "envoyExtAuthzHttp": {"service": "default/a.b", "port": 65535, "pathPrefix": "/x"}}`,
+			}, "",
+		},
+		{Newest, []string{
+			`{"name": "p", "envoyExtAuthzHttp": {"service": "10.1.2.3", "port": 80}}`,
+		}, "service 10.1.2.3 not found in " +
 			"the mesh"},
 		{Newest, nil, `provider "p" is not defined`},
 		{Newest, []string{`{"name": "p", "prometheus": {}}`}, `provider "p" is not defined`},
@@ -61,17 +69,48 @@ func TestUnusableProviders(t *testing.T) {
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 65536}}`}, "port 65536"},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"port": 1}}`}, "not found in the mesh"},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a_b.c", "port": 1}}`}, "a_b.c"},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "missing.b", "port": 1}}`}, "service missing.b not found " +
+		{Newest, []string{
+			`{"name": "p", "envoyExtAuthzGrpc": {"service": "missing.b", "port": 1}}`,
+		}, "service missing.b not found " +
 			"in the mesh"},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "other/a.b", "port": 1}}`}, "service other/a.b not found in the mesh"},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "twice.b", "port": 1}}`}, "specify it as NAMESPACE/twice.b"},
+		{
+			Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "other/a.b", "port": 1}}`},
+			"service other/a.b not found in the mesh",
+		},
+		{
+			Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "twice.b", "port": 1}}`},
+			"specify it as NAMESPACE/twice.b",
+		},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "y/twice.b", "port": 1}}`}, ""},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "999"}}`}, "statusOnError"},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "403"}}`}, ""},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "-4294966893"}}`}, "statusOnError"}, // 403 in its lower 32 bits
-		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, "pathPrefix": "x"}}`}, "pathPrefix"},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, "includeHeadersInCheck": ["*"]}}`}, "includeHeadersInCheck"},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, "headersToUpstreamOnAllow": ["*"]}}`}, "headersToUpstreamOnAllow"},
+		{
+			Newest, []string{
+				`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "999"}}`,
+			}, "statusOnError",
+		},
+		{
+			Newest, []string{
+				`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "403"}}`,
+			}, "",
+		},
+		{
+			Newest, []string{
+				`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "-4294966893"}}`,
+			}, "statusOnError",
+		}, // 403 in its lower 32 bits
+		{
+			Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, "pathPrefix": "x"}}`},
+			"pathPrefix",
+		},
+		{
+			Newest, []string{
+				`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, "includeHeadersInCheck": ["*"]}}`,
+			}, "includeHeadersInCheck",
+		},
+		{
+			Newest, []string{
+				`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, "headersToUpstreamOnAllow": ["*"]}}`,
+			}, "headersToUpstreamOnAllow",
+		},
 	} {
 		target := helloworldTarget
 		target.Version, target.Providers = c.version, parseProviders(t, c.providers...)
@@ -81,7 +120,8 @@ func TestUnusableProviders(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := rules.Custom[0]
-		if (got.Bad == "") != (c.want == "") || !strings.Contains(got.Bad, c.want) || (got.HTTP == nil) != (c.want != "") {
+		if (got.Bad == "") != (c.want == "") || !strings.Contains(got.Bad, c.want) ||
+			(got.HTTP == nil) != (c.want != "") {
 			t.Errorf("%s: %q, want %q", c.providers, got.Bad, c.want)
 		}
 		if noted := strings.Contains(strings.Join(noteTexts(rules), "\n"), "are denied"); noted != (c.want != "") {
@@ -93,11 +133,15 @@ func TestUnusableProviders(t *testing.T) {
 // A provider's service is a host name, an address, or a host name behind its namespace.
 func TestValidateServiceName(t *testing.T) {
 	for service, ok := range map[string]bool{
-		"a": true, "a.b-c.D9": true, "a.b.": true, "10.0.0.1": true, "::1": true, "ns/a.b": true, "*/a.b": true, "./a.b": true, "~/a.b": true, "~ns/a.b": true, "ns/*.b": true, "ns/*": true,
-		"": false, "a..b": false, ".a": false, "a.1": false, "a_b": false, "-a": false, "a-": false, "/a.b": false, "n s/a.b": false, "ns/a": false, "ns/a..b": false, "ns/a.b/c": false,
-		"ns/a_b.c": false, "ns/.b": false, strings.Repeat("a.", 127) + "aa": false, "ns/" + strings.Repeat("a.", 127) + "aa": false,
-		strings.Repeat("a", 63) + ".b": true, strings.Repeat("a", 64) + ".b": false,
-		strings.Repeat("a.", 127) + "a": true, strings.Repeat("a.", 128) + "a": false, "ns/" + strings.Repeat("a.", 127) + "a": true, "ns/" + strings.Repeat("a.", 128) + "a": false,
+		"a": true, "a.b-c.D9": true, "a.b.": true, "10.0.0.1": true, "::1": true, "ns/a.b": true, "*/a.b": true,
+		"./a.b": true, "~/a.b": true, "~ns/a.b": true, "ns/*.b": true, "ns/*": true,
+		"": false, "a..b": false, ".a": false, "a.1": false, "a_b": false, "-a": false, "a-": false, "/a.b": false,
+		"n s/a.b": false, "ns/a": false, "ns/a..b": false, "ns/a.b/c": false,
+		"ns/a_b.c": false, "ns/.b": false, strings.Repeat("a.", 127) + "aa": false,
+		"ns/" + strings.Repeat("a.", 127) + "aa": false,
+		strings.Repeat("a", 63) + ".b":           true, strings.Repeat("a", 64) + ".b": false,
+		strings.Repeat("a.", 127) + "a": true, strings.Repeat("a.", 128) + "a": false,
+		"ns/" + strings.Repeat("a.", 127) + "a": true, "ns/" + strings.Repeat("a.", 128) + "a": false,
 	} {
 		if err := validateServiceName(service); (err == nil) != ok {
 			t.Errorf("%q: %v", service, err)
@@ -107,11 +151,15 @@ func TestValidateServiceName(t *testing.T) {
 
 // From 1.30 a provider's name becomes part of keys, and must be a DNS label.
 func TestProviderNameValidation(t *testing.T) {
-	for name, ok := range map[string]bool{"a-1": true, "A": false, "a.b": false, "-a": false, "a-": false, strings.Repeat("a", 63): true, strings.Repeat("a", 64): false} {
+	for name, ok := range map[string]bool{
+		"a-1": true, "A": false, "a.b": false, "-a": false, "a-": false, strings.Repeat("a", 63): true,
+		strings.Repeat("a", 64): false,
+	} {
 		for _, v := range []Version{V127, V132} {
 			target := helloworldTarget
 			target.Version = v
-			target.Providers = parseProviders(t, `{"name": "`+name+`", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
+			target.Providers = parseProviders(t,
+				`{"name": "`+name+`", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
 			rules, err := Compile([]Policy{customPolicy(name)}, target)
 			if err != nil {
 				t.Fatal(err)
@@ -156,7 +204,9 @@ func TestCustomChain(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			v := chain.Decide(&authz.Request{HTTP: !tcp, Destination: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), c.port)})
+			v := chain.Decide(&authz.Request{
+				HTTP: !tcp, Destination: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), c.port),
+			})
 			called := ""
 			if v.Custom != nil {
 				called = v.Custom.Policy
@@ -193,7 +243,8 @@ func TestMalformedProviders(t *testing.T) {
 	} {
 		target := helloworldTarget
 		target.Providers, target.Unvalidated = providers, true
-		if got := mustCompile(t, target, customPolicy(providers[0].GetName())).Custom[0]; !strings.Contains(got.Bad, want) || got.HTTP != nil {
+		if got := mustCompile(t, target, customPolicy(providers[0].GetName())).Custom[0]; !strings.Contains(got.Bad,
+			want) || got.HTTP != nil {
 			t.Errorf("%q, want %q", got.Bad, want)
 		}
 	}
@@ -212,7 +263,8 @@ func TestSeveralProvidersInOneGroup(t *testing.T) {
 // A dry run of which no rule is left makes no rules to enforce.
 func TestEmptyCustomDryRunEnforcesNothing(t *testing.T) {
 	target := helloworldTarget
-	target.Providers, target.Unvalidated = parseProviders(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`), true
+	target.Providers, target.Unvalidated = parseProviders(t,
+		`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`), true
 	p := customPolicy("p")
 	p.Annotations = map[string]string{DryRun: "true"}
 	p.Spec.Rules[0].When = []*securityv1beta1.Condition{{Key: "nothing", Values: []string{"a"}}}
@@ -238,9 +290,11 @@ func TestProviderHeaderLists(t *testing.T) {
 		{`"headersToDownstreamOnAllow": ["a"]`, nil, &response{AllowedClientHeadersOnSuccess: a}},
 	} {
 		target := helloworldTarget
-		target.Providers = parseProviders(t, `{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, `+c.fields+`}}`)
+		target.Providers = parseProviders(t,
+			`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, `+c.fields+`}}`)
 		got := mustCompile(t, target, customPolicy("p")).Custom[0].HTTP
-		if !proto.Equal(got.GetAllowedHeaders(), headerNameMatchers(c.checkHeaders)) || !proto.Equal(got.GetHttpService().GetAuthorizationResponse(), c.wantResponse) {
+		if !proto.Equal(got.GetAllowedHeaders(), headerNameMatchers(c.checkHeaders)) ||
+			!proto.Equal(got.GetHttpService().GetAuthorizationResponse(), c.wantResponse) {
 			t.Errorf("%s: %v", c.fields, got)
 		}
 	}

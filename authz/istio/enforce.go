@@ -28,11 +28,16 @@ func (m *Mesh) Enforcements() func(*Policy) Enforcement {
 }
 
 func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
-	e := &enforcementQuery{mesh: x, policy: p, version: x.Version.orNewest(), rootNamespace: x.RootNamespace, seenEnforcers: map[EnforcedBy]bool{}}
+	e := &enforcementQuery{
+		mesh: x, policy: p, version: x.Version.orNewest(), rootNamespace: x.RootNamespace,
+		seenEnforcers: map[EnforcedBy]bool{},
+	}
 	if e.rootNamespace == "" {
 		e.rootNamespace = "istio-system"
 	}
-	e.result.Policy = Object{Group: "security.istio.io", Kind: "AuthorizationPolicy", Namespace: p.Namespace, Name: p.Name}
+	e.result.Policy = Object{
+		Group: "security.istio.io", Kind: "AuthorizationPolicy", Namespace: p.Namespace, Name: p.Name,
+	}
 	if len(targetRefs(p.Spec)) > 0 {
 		e.checkTargetRefs()
 	} else {

@@ -49,9 +49,13 @@ func (b labelIndex[T]) forNamespace(namespace string) *namespaceEntries[T] {
 
 func (m *Mesh) buildIndex() *meshIndex {
 	x := &meshIndex{
-		Mesh: m, gateways: map[string]*Gateway{}, gatewaysByName: map[string]*Gateway{}, servicesByNamespace: map[string][]*Service{}, servicesByName: map[string]*Service{},
-		servicesByWaypoint: map[*Gateway][]*Service{}, workloadWaypoints: map[string]bool{}, workloads: labelIndex[*Workload]{}, policies: labelIndex[*Policy]{}, servicesByWorkload: map[*Workload][]*Service{}, serviceOrder: map[*Service]int{},
-		restrictedCache: map[*Workload]bool{}, bypassableCache: map[*Gateway][]*Service{}, tcpServices: map[*Gateway][]*Service{}, admissionCache: map[admissionKey]bool{},
+		Mesh: m, gateways: map[string]*Gateway{}, gatewaysByName: map[string]*Gateway{},
+		servicesByNamespace: map[string][]*Service{}, servicesByName: map[string]*Service{},
+		servicesByWaypoint: map[*Gateway][]*Service{}, workloadWaypoints: map[string]bool{},
+		workloads: labelIndex[*Workload]{}, policies: labelIndex[*Policy]{},
+		servicesByWorkload: map[*Workload][]*Service{}, serviceOrder: map[*Service]int{},
+		restrictedCache: map[*Workload]bool{}, bypassableCache: map[*Gateway][]*Service{},
+		tcpServices: map[*Gateway][]*Service{}, admissionCache: map[admissionKey]bool{},
 	}
 	for i := len(m.Gateways) - 1; i >= 0; i-- { // of two of a name the first counts
 		g := &m.Gateways[i]

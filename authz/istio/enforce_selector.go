@@ -181,7 +181,8 @@ func (e *enforcementQuery) checkWaypointsInScope(workloads []*Workload) {
 		if w.Waypoint == nil {
 			continue
 		}
-		if g := e.mesh.gateway(w.Waypoint.Namespace, w.Waypoint.Name); g != nil && g.IsWaypoint() && g.Takes("workload") {
+		if g := e.mesh.gateway(w.Waypoint.Namespace, w.Waypoint.Name); g != nil && g.IsWaypoint() &&
+			g.Takes("workload") {
 			note(g, w.object())
 			if w.Mode == Ambient {
 				ambient[g] = append(ambient[g], w)
@@ -194,7 +195,8 @@ func (e *enforcementQuery) checkWaypointsInScope(workloads []*Workload) {
 			id = trapNamespaceWide
 		}
 		e.addTrap(id, "", g.object(), joinObjectNames(services[g]), g.Name)
-		if len(ambient[g]) > 0 && e.action() != customAction && e.action() != auditAction && (!e.isDryRun() || !e.version.withholdsZtunnelDryRuns()) {
+		if len(ambient[g]) > 0 && e.action() != customAction && e.action() != auditAction &&
+			(!e.isDryRun() || !e.version.withholdsZtunnelDryRuns()) {
 			e.checkWaypointAsClient(g, ambient[g])
 		}
 	}

@@ -93,7 +93,9 @@ func (e *enforcementQuery) checkWaypoint(g *Gateway) {
 	}
 	e.addEnforcer(ByWaypoint, g.object(), g.object(), true)
 	// Of thousands of services behind a waypoint a few show what there is to know.
-	if slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool { return len(httpFields(r)) > 0 }) {
+	if slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
+		return len(httpFields(r)) > 0
+	}) {
 		for i, s := range e.mesh.tcpServices[g] {
 			if i == maxListedNames {
 				break
@@ -104,14 +106,18 @@ func (e *enforcementQuery) checkWaypoint(g *Gateway) {
 	for _, s := range e.bypassableServices(g) {
 		e.addTrap(trapWaypointBypass, "", s.Object, g.principal())
 	}
-	used := len(e.mesh.servicesByWaypoint[g]) > 0 || e.mesh.workloadWaypoints[g.Namespace+"/"+g.Name] && g.Takes("workload")
+	used := len(e.mesh.servicesByWaypoint[g]) > 0 ||
+		e.mesh.workloadWaypoints[g.Namespace+"/"+g.Name] && g.Takes("workload")
 	if !used && !e.mesh.Partial {
 		e.addTrap(trapWaypointUnused, "", g.object(), g.Name)
 	}
 }
 
 func (e *enforcementQuery) checkServiceRef(ref *typev1beta1.PolicyTargetReference, path string) {
-	want := Object{Group: targetGroupByKind[ref.GetKind()], Kind: ref.GetKind(), Namespace: e.policy.Namespace, Name: ref.GetName()}
+	want := Object{
+		Group: targetGroupByKind[ref.GetKind()], Kind: ref.GetKind(), Namespace: e.policy.Namespace,
+		Name: ref.GetName(),
+	}
 	for _, s := range e.mesh.servicesByNamespace[want.Namespace] {
 		if s.Kind == want.Kind && s.Name == want.Name {
 			e.checkServiceWaypoint(s, path)
@@ -142,7 +148,9 @@ func (e *enforcementQuery) checkServiceWaypoint(s *Service, path string) {
 	g := e.mesh.gateway(s.Waypoint.Namespace, s.Waypoint.Name)
 	switch {
 	case g == nil && e.mesh.Partial:
-		e.addUnknown(Object{Group: gatewayGroup, Kind: "Gateway", Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name})
+		e.addUnknown(Object{
+			Group: gatewayGroup, Kind: "Gateway", Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name,
+		})
 		return
 	case g == nil:
 		e.addTrap(trapWaypointMissing, path, s.Object, s.Waypoint.Namespace+"/"+s.Waypoint.Name)

@@ -33,7 +33,9 @@ func (f meshFixture) toMesh(t *testing.T) *Mesh {
 		t.Fatal(err)
 	}
 	for _, w := range f.Workloads {
-		mode, ok := map[string]Mode{"ambient": Ambient, "sidecar": HasSidecar, "none": NotInMesh, "unknown": ModeUnknown}[w.Mode]
+		mode, ok := map[string]Mode{
+			"ambient": Ambient, "sidecar": HasSidecar, "none": NotInMesh, "unknown": ModeUnknown,
+		}[w.Mode]
 		if !ok {
 			t.Fatalf("mode %q", w.Mode)
 		}

@@ -55,14 +55,21 @@ func ExampleMesh_WhoEnforces() {
 	waypoint := istio.Object{Kind: "Gateway", Namespace: "shop", Name: "waypoint"}
 	labels := map[string]string{"app": "cart"}
 	mesh := istio.Mesh{
-		Gateways:  []istio.Gateway{{Namespace: "shop", Name: "waypoint"}},
-		Services:  []istio.Service{{Object: istio.Object{Kind: "Service", Namespace: "shop", Name: "cart"}, Selector: labels, Waypoint: &waypoint}},
+		Gateways: []istio.Gateway{{Namespace: "shop", Name: "waypoint"}},
+		Services: []istio.Service{
+			{
+				Object: istio.Object{Kind: "Service", Namespace: "shop", Name: "cart"}, Selector: labels,
+				Waypoint: &waypoint,
+			},
+		},
 		Workloads: []istio.Workload{{Namespace: "shop", Name: "cart", Labels: labels, Mode: istio.Ambient}},
 	}
 	policy := istio.Policy{Namespace: "shop", Name: "no-tests", Spec: &securityv1beta1.AuthorizationPolicy{
 		Selector: &typev1beta1.WorkloadSelector{MatchLabels: labels},
 		Action:   securityv1beta1.AuthorizationPolicy_DENY,
-		Rules:    []*securityv1beta1.Rule{{From: []*securityv1beta1.Rule_From{{Source: &securityv1beta1.Source{Namespaces: []string{"tests"}}}}}},
+		Rules: []*securityv1beta1.Rule{
+			{From: []*securityv1beta1.Rule_From{{Source: &securityv1beta1.Source{Namespaces: []string{"tests"}}}}},
+		},
 	}}
 	e := mesh.WhoEnforces(&policy)
 	for _, by := range e.By {
@@ -81,10 +88,13 @@ func ExampleMesh_WhoEnforces() {
 
 // The keys of a token's issuer are the caller's to fetch: the package does no I/O.
 func ExampleAuthenticate() {
-	tokens := istio.RequestAuthentication{Namespace: "default", Name: "tokens", Spec: &securityv1beta1.RequestAuthentication{
-		TargetRefs: []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "helloworld"}},
-		JwtRules:   []*securityv1beta1.JWTRule{{Issuer: "https://issuer.example", JwksUri: "https://issuer.example/keys"}},
-	}}
+	tokens := istio.RequestAuthentication{Namespace: "default", Name: "tokens",
+		Spec: &securityv1beta1.RequestAuthentication{
+			TargetRefs: []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "helloworld"}},
+			JwtRules: []*securityv1beta1.JWTRule{
+				{Issuer: "https://issuer.example", JwksUri: "https://issuer.example/keys"},
+			},
+		}}
 	authentication, err := istio.Authenticate([]istio.RequestAuthentication{tokens}, istio.Target{
 		Objects: []istio.Object{{Kind: "Service", Namespace: "default", Name: "helloworld"}},
 		JWKS:    func(uri string) (string, error) { return "", fmt.Errorf("GET %s: 503", uri) },

@@ -80,7 +80,10 @@ func (f *rbacFilter) httpConfig() *httprbacv3.RBAC {
 }
 
 func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {
-	return &networkrbacv3.RBAC{Rules: f.pair.Enforced, ShadowRules: f.pair.Shadow, ShadowRulesStatPrefix: f.shadowPrefix, StatPrefix: tcpStatPrefix}
+	return &networkrbacv3.RBAC{
+		Rules: f.pair.Enforced, ShadowRules: f.pair.Shadow, ShadowRulesStatPrefix: f.shadowPrefix,
+		StatPrefix: tcpStatPrefix,
+	}
 }
 
 // HTTP returns the configurations of the RBAC filters alone, in their order. Without the filters between them (see

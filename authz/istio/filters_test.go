@@ -18,7 +18,8 @@ func TestHTTPFilterOrder(t *testing.T) {
 	target := helloworldTarget
 	target.Providers = parseProviders(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
 	var got []string
-	for _, f := range mustCompile(t, target, parsePolicy(t, "default", helloworldTargetRefs), customPolicy("p")).HTTPFilters(&hcmv3.HttpFilter{Name: jwtFilterName}) {
+	for _, f := range mustCompile(t, target, parsePolicy(t, "default", helloworldTargetRefs),
+		customPolicy("p")).HTTPFilters(&hcmv3.HttpFilter{Name: jwtFilterName}) {
 		got = append(got, f.GetName())
 	}
 	if want := []string{httpRBACFilter, httpExtAuthz, jwtFilterName, httpRBACFilter}; !slices.Equal(got, want) {
@@ -28,7 +29,8 @@ func TestHTTPFilterOrder(t *testing.T) {
 
 // The same rules are the same bytes, although they are a map: otherwise a proxy would take them for new ones.
 func TestFiltersMarshalDeterministically(t *testing.T) {
-	rules := mustCompile(t, helloworldTarget, parsePolicy(t, "default", helloworldTargetRefs+`, rules: [`+strings.Repeat("{}, ", 30)+`{}]`))
+	rules := mustCompile(t, helloworldTarget,
+		parsePolicy(t, "default", helloworldTargetRefs+`, rules: [`+strings.Repeat("{}, ", 30)+`{}]`))
 	packed := func() []byte { return rules.HTTPFilters()[0].GetTypedConfig().GetValue() }
 	first := packed()
 	for range 10 {
@@ -45,7 +47,9 @@ func TestUnmarshalableRulesPanic(t *testing.T) {
 			t.Errorf("panic: %s", got)
 		}
 	}()
-	rules := Rules{Allow: Pair{Enforced: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"\xff": neverMatchingPolicy()}}}}
+	rules := Rules{
+		Allow: Pair{Enforced: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"\xff": neverMatchingPolicy()}}},
+	}
 	rules.HTTPFilters()
 }
 
@@ -53,10 +57,14 @@ func TestUnmarshalableRulesPanic(t *testing.T) {
 func TestChainRejectsInvalidRules(t *testing.T) {
 	target := helloworldTarget
 	target.Unvalidated = true
-	template := mustCompile(t, target, parsePolicy(t, "default", helloworldTargetRefs+`, rules: [{to: [{operation: {paths: ["/{**}/{*}"]}}]}]`))
-	headers := mustCompile(t, target, parsePolicy(t, "default", helloworldTargetRefs+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
+	template := mustCompile(t, target,
+		parsePolicy(t, "default", helloworldTargetRefs+`, rules: [{to: [{operation: {paths: ["/{**}/{*}"]}}]}]`))
+	headers := mustCompile(t, target,
+		parsePolicy(t, "default", helloworldTargetRefs+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
 	headers.tcp = true
-	for want, rules := range map[string]*Rules{"** must be the last wildcard": template, "headers are not available in a network filter": headers} {
+	for want, rules := range map[string]*Rules{
+		"** must be the last wildcard": template, "headers are not available in a network filter": headers,
+	} {
 		if chain, err := rules.Chain(); chain != nil || err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)
 		}
@@ -65,7 +73,8 @@ func TestChainRejectsInvalidRules(t *testing.T) {
 
 // Under older releases a condition on the host reads it letter for letter, in a dry run too.
 func TestHostCaseSensitivityByVersion(t *testing.T) {
-	p := parsePolicy(t, "default", helloworldTargetRefs+`, action: DENY, rules: [{when: [{key: "request.headers[host]", values: [admin.example]}]}]`)
+	p := parsePolicy(t, "default", helloworldTargetRefs+
+		`, action: DENY, rules: [{when: [{key: "request.headers[host]", values: [admin.example]}]}]`)
 	for _, c := range []struct {
 		version Version
 		host    string
@@ -75,7 +84,8 @@ func TestHostCaseSensitivityByVersion(t *testing.T) {
 		target.Version = c.version
 		stage := mustCompileChain(t, target, p, asDryRun(p))[0]
 		r := &authz.Request{HTTP: true, Authority: c.host}
-		if enforced, shadow := stage.Enforced.Decide(r).Allowed, stage.Shadow.Decide(r).Allowed; enforced != c.allowed || shadow != c.allowed {
+		if enforced, shadow := stage.Enforced.Decide(r).Allowed,
+			stage.Shadow.Decide(r).Allowed; enforced != c.allowed || shadow != c.allowed {
 			t.Errorf("%v, %s: allowed %v, by the dry run %v", c.version, c.host, enforced, shadow)
 		}
 	}

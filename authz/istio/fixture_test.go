@@ -39,7 +39,8 @@ func (s targetSettings) toTarget(t *testing.T) Target {
 		Version:      v,
 		Gateway:      Object{Namespace: "default", Name: "waypoint"},
 		Objects:      []Object{{Kind: "Service", Namespace: "default", Name: "helloworld"}},
-		TrustDomains: s.TrustDomains, Unvalidated: s.Unvalidated, Hosts: s.Hosts, MultipleProviders: s.MultipleProviders, JWKSFetch: s.JWKSFetch,
+		TrustDomains: s.TrustDomains, Unvalidated: s.Unvalidated, Hosts: s.Hosts,
+		MultipleProviders: s.MultipleProviders, JWKSFetch: s.JWKSFetch,
 	}
 	if s.WaypointNamespace != "" {
 		out.Gateway.Namespace = s.WaypointNamespace
@@ -182,10 +183,15 @@ func parsePolicies(t testing.TB, text string) (policies []Policy, authentication
 		}
 		var spec proto.Message
 		if o.Kind == "RequestAuthentication" {
-			a := RequestAuthentication{Namespace: ns, Name: o.Metadata.Name, Spec: &securityv1beta1.RequestAuthentication{}}
+			a := RequestAuthentication{
+				Namespace: ns, Name: o.Metadata.Name, Spec: &securityv1beta1.RequestAuthentication{},
+			}
 			authentications, spec = append(authentications, a), a.Spec
 		} else {
-			p := Policy{Namespace: ns, Name: o.Metadata.Name, Annotations: o.Metadata.Annotations, Spec: &securityv1beta1.AuthorizationPolicy{}}
+			p := Policy{
+				Namespace: ns, Name: o.Metadata.Name, Annotations: o.Metadata.Annotations,
+				Spec: &securityv1beta1.AuthorizationPolicy{},
+			}
 			policies, spec = append(policies, p), p.Spec
 		}
 		if len(o.Spec) > 0 {

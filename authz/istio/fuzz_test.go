@@ -52,7 +52,10 @@ func FuzzCompile(f *testing.F) {
 			}
 			rules.HTTPFilters()
 		}
-		m := Mesh{Version: target.Version, Partial: choice&16 != 0, Gateways: []Gateway{{Namespace: "default", Name: "waypoint"}}}
+		m := Mesh{
+			Version: target.Version, Partial: choice&16 != 0,
+			Gateways: []Gateway{{Namespace: "default", Name: "waypoint"}},
+		}
 		m.WhoEnforces(&p)
 		if !proto.Equal(before, p.Spec) {
 			t.Error("the policy was changed")

@@ -33,7 +33,9 @@ func (t *Target) remoteJWKS(r *securityv1beta1.JWTRule) *jwtv3.RemoteJwks {
 	}
 	return &jwtv3.RemoteJwks{
 		HttpUri: &corev3.HttpUri{
-			Uri: r.GetJwksUri(), HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: outboundCluster(host, uint32(port))}, Timeout: timeout,
+			Uri: r.GetJwksUri(), HttpUpstreamType: &corev3.HttpUri_Cluster{
+				Cluster: outboundCluster(host, uint32(port)),
+			}, Timeout: timeout,
 		},
 		CacheDuration: &durationpb.Duration{Seconds: 300},
 	}
@@ -83,7 +85,8 @@ func (a *Authentication) inlineJWKS(r sourcedJWTRule, t *Target) (string, error)
 	}
 	if !t.Version.hasSafePlaceholderKey() {
 		return "", fmt.Errorf("jwksUri: %w; istiod %s then substitutes a key whose private key is public, so anyone "+
-			"can forge tokens; put the keys in jwks, or upgrade to istiod 1.27.8, 1.28.5, 1.29.1, 1.30 or later", err, t.Version)
+			"can forge tokens; put the keys in jwks, or upgrade to istiod 1.27.8, 1.28.5, 1.29.1, 1.30 or later",
+			err, t.Version)
 	}
 	a.Notes = append(a.Notes, Note{r.owner.Namespace, r.owner.Name, fmt.Sprintf("%s: all tokens from issuer %q are "+
 		"rejected: %v", r.path, r.GetIssuer(), err)})

@@ -163,13 +163,19 @@ func (a *Authentication) buildConfig(rules []sourcedJWTRule, t *Target) error {
 			each = append(each, valid)
 			continue
 		}
-		missing := &jwtv3.JwtRequirement{RequiresType: &jwtv3.JwtRequirement_AllowMissing{AllowMissing: &emptypb.Empty{}}}
+		missing := &jwtv3.JwtRequirement{
+			RequiresType: &jwtv3.JwtRequirement_AllowMissing{AllowMissing: &emptypb.Empty{}},
+		}
 		anyOf = append(anyOf, valid)
 		each = append(each, requiresAny(proto.CloneOf(valid), missing))
 	}
 	requires := each[0]
 	if len(rules) > 1 {
-		all := &jwtv3.JwtRequirement{RequiresType: &jwtv3.JwtRequirement_RequiresAll{RequiresAll: &jwtv3.JwtRequirementAndList{Requirements: each}}}
+		all := &jwtv3.JwtRequirement{
+			RequiresType: &jwtv3.JwtRequirement_RequiresAll{
+				RequiresAll: &jwtv3.JwtRequirementAndList{Requirements: each},
+			},
+		}
 		requires = all
 		if !required {
 			requires = requiresAny(append(anyOf, all)...)
@@ -184,19 +190,24 @@ func (a *Authentication) buildConfig(rules []sourcedJWTRule, t *Target) error {
 }
 
 func requiresAny(list ...*jwtv3.JwtRequirement) *jwtv3.JwtRequirement {
-	return &jwtv3.JwtRequirement{RequiresType: &jwtv3.JwtRequirement_RequiresAny{RequiresAny: &jwtv3.JwtRequirementOrList{Requirements: list}}}
+	return &jwtv3.JwtRequirement{
+		RequiresType: &jwtv3.JwtRequirement_RequiresAny{RequiresAny: &jwtv3.JwtRequirementOrList{Requirements: list}},
+	}
 }
 
 func (a *Authentication) buildProvider(r sourcedJWTRule, t *Target) (*jwtv3.JwtProvider, error) {
 	p := &jwtv3.JwtProvider{
 		Issuer: r.GetIssuer(), Audiences: r.GetAudiences(),
 		Forward: r.GetForwardOriginalToken(), ForwardPayloadHeader: r.GetOutputPayloadToHeader(),
-		PayloadInMetadata: jwtPayloadKey, NormalizePayloadInMetadata: &jwtv3.JwtProvider_NormalizePayload{SpaceDelimitedClaims: spaceDelimitedClaims(r, t.Version)},
+		PayloadInMetadata: jwtPayloadKey, NormalizePayloadInMetadata: &jwtv3.JwtProvider_NormalizePayload{
+			SpaceDelimitedClaims: spaceDelimitedClaims(r, t.Version),
+		},
 		ClearRouteCache: true, // routes of a waypoint may match on claims
 		FromParams:      r.GetFromParams(), FromCookies: r.GetFromCookies(),
 	}
 	for _, c := range r.GetOutputClaimToHeaders() {
-		p.ClaimToHeaders = append(p.ClaimToHeaders, &jwtv3.JwtClaimToHeader{HeaderName: c.GetHeader(), ClaimName: c.GetClaim()})
+		p.ClaimToHeaders = append(p.ClaimToHeaders,
+			&jwtv3.JwtClaimToHeader{HeaderName: c.GetHeader(), ClaimName: c.GetClaim()})
 	}
 	for _, h := range r.GetFromHeaders() {
 		p.FromHeaders = append(p.FromHeaders, &jwtv3.JwtHeader{Name: h.GetName(), ValuePrefix: h.GetPrefix()})
@@ -206,7 +217,9 @@ func (a *Authentication) buildProvider(r sourcedJWTRule, t *Target) (*jwtv3.JwtP
 		return p, nil
 	}
 	keys, err := a.inlineJWKS(r, t)
-	p.JwksSourceSpecifier = &jwtv3.JwtProvider_LocalJwks{LocalJwks: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: keys}}}
+	p.JwksSourceSpecifier = &jwtv3.JwtProvider_LocalJwks{
+		LocalJwks: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: keys}},
+	}
 	return p, err
 }
 
@@ -226,7 +239,8 @@ var headerNameRegexp = regexp.MustCompile(`^[-_A-Za-z0-9]+$`)
 // jwtRule checks a rule as istiod's admission webhook does.
 func (c *validator) checkJWTRule(path string, r *securityv1beta1.JWTRule, unvalidated bool) {
 	if len(r.GetSpaceDelimitedClaims()) > 0 && !c.version.supportsSpaceDelimitedClaims() {
-		c.addError(path+".spaceDelimitedClaims", fmt.Errorf("not supported by istiod %s; requires 1.28 or later", c.version))
+		c.addError(path+".spaceDelimitedClaims",
+			fmt.Errorf("not supported by istiod %s; requires 1.28 or later", c.version))
 	}
 	if r.GetPresence() != securityv1beta1.JWTRule_OPTIONAL && !c.version.supportsRequiredTokens() {
 		c.addError(path+".presence", fmt.Errorf("not supported by istiod %s; requires 1.32 or later", c.version))
@@ -261,7 +275,8 @@ func (c *validator) checkJWTRule(path string, r *securityv1beta1.JWTRule, unvali
 			c.addError(at+".header", fmt.Errorf("invalid header name %q", h.GetHeader()))
 		}
 	}
-	if d := r.GetTimeout(); d != nil && (d.CheckValid() != nil || d.AsDuration() < time.Millisecond || d.AsDuration()%time.Millisecond != 0) {
+	if d := r.GetTimeout(); d != nil &&
+		(d.CheckValid() != nil || d.AsDuration() < time.Millisecond || d.AsDuration()%time.Millisecond != 0) {
 		c.addError(path+".timeout", errors.New("must be a whole number of milliseconds, at least 1ms"))
 	}
 }

@@ -11,12 +11,18 @@ import (
 )
 
 func TestNoJWTFilterOnTCPPorts(t *testing.T) {
-	tokens := []RequestAuthentication{{Namespace: "default", Name: "tokens", Spec: &securityv1beta1.RequestAuthentication{
-		TargetRefs: []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "db"}},
-		JwtRules:   []*securityv1beta1.JWTRule{{Issuer: "https://issuer.example", JwksUri: "https://issuer.example/keys"}},
-	}}}
+	tokens := []RequestAuthentication{
+		{Namespace: "default", Name: "tokens", Spec: &securityv1beta1.RequestAuthentication{
+			TargetRefs: []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "db"}},
+			JwtRules: []*securityv1beta1.JWTRule{
+				{Issuer: "https://issuer.example", JwksUri: "https://issuer.example/keys"},
+			},
+		}},
+	}
 	for _, tcp := range []bool{false, true} {
-		a, err := Authenticate(tokens, Target{Objects: []Object{{Kind: "Service", Namespace: "default", Name: "db"}}, TCP: tcp})
+		a, err := Authenticate(tokens, Target{
+			Objects: []Object{{Kind: "Service", Namespace: "default", Name: "db"}}, TCP: tcp,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -29,7 +35,8 @@ func TestNoJWTFilterOnTCPPorts(t *testing.T) {
 // tokensOf reads a RequestAuthentication named tokens, of which the fields of the spec are given.
 func parseRequestAuthentication(t *testing.T, namespace, fields string) RequestAuthentication {
 	t.Helper()
-	_, objects := parsePolicies(t, fmt.Sprintf("{kind: RequestAuthentication, metadata: {namespace: %s, name: tokens}, spec: {%s}}", namespace, fields))
+	_, objects := parsePolicies(t, fmt.Sprintf(
+		"{kind: RequestAuthentication, metadata: {namespace: %s, name: tokens}, spec: {%s}}", namespace, fields))
 	return objects[0]
 }
 
@@ -61,9 +68,13 @@ func TestInvalidJWTRulesAreRejected(t *testing.T) {
 
 		`jwksUri: "http://a:99999999999999999999/"`: `jwksUri: strconv.Atoi: parsing "99999999999999999999": value out of range`,
 	} {
-		objects := []RequestAuthentication{parseRequestAuthentication(t, "default", helloworldTargetRefs+`, jwtRules: [{issuer: a, jwks: "{}", `+fields+`}]`)}
+		objects := []RequestAuthentication{
+			parseRequestAuthentication(t, "default",
+				helloworldTargetRefs+`, jwtRules: [{issuer: a, jwks: "{}", `+fields+`}]`),
+		}
 		target := helloworldTarget
-		if _, err := Authenticate(objects, target); errorWithoutPrefix(err, "RequestAuthentication default/tokens: jwtRules[0].") != want {
+		if _, err := Authenticate(objects,
+			target); errorWithoutPrefix(err, "RequestAuthentication default/tokens: jwtRules[0].") != want {
 			t.Errorf("%s: %v, want %q", fields, err, want)
 		}
 		target.Unvalidated = true
@@ -84,9 +95,11 @@ func TestInvalidRequestAuthenticationsAreRejected(t *testing.T) {
 	for want, o := range map[string]RequestAuthentication{
 		"contains invalid UTF-8": notText,
 		"jwtRules[0].timeout: must be a whole number of milliseconds, at least 1ms": noTime,
-		"targetRefs: only one of selector, targetRef and targetRefs may be set":     parseRequestAuthentication(t, "default", helloworldTargetRefs+`, selector: {}, jwtRules: [{}]`),
+		"targetRefs: only one of selector, targetRef and targetRefs may be set": parseRequestAuthentication(t,
+			"default", helloworldTargetRefs+`, selector: {}, jwtRules: [{}]`),
 	} {
-		if _, err := Authenticate([]RequestAuthentication{o}, helloworldTarget); errorWithoutPrefix(err, "RequestAuthentication default/tokens: ") != want {
+		if _, err := Authenticate([]RequestAuthentication{o},
+			helloworldTarget); errorWithoutPrefix(err, "RequestAuthentication default/tokens: ") != want {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
@@ -95,20 +108,23 @@ func TestInvalidRequestAuthenticationsAreRejected(t *testing.T) {
 // Rules of one issuer stand in the order in which istiod finds them: the waypoint's namespace, the root namespace, the service's.
 func TestJWTRuleOrder(t *testing.T) {
 	object := func(namespace, ref string) RequestAuthentication {
-		return parseRequestAuthentication(t, namespace, ref+`, jwtRules: [{issuer: a, jwks: "{}", audiences: [`+namespace+`]}]`)
+		return parseRequestAuthentication(t, namespace,
+			ref+`, jwtRules: [{issuer: a, jwks: "{}", audiences: [`+namespace+`]}]`)
 	}
 	target := helloworldTarget
 	target.Gateway = Object{Namespace: "infra", Name: "waypoint"}
 	a, err := Authenticate([]RequestAuthentication{
 		object("default", helloworldTargetRefs),
-		object("istio-system", `targetRefs: [{group: gateway.networking.k8s.io, kind: GatewayClass, name: istio-waypoint}]`),
+		object("istio-system",
+			`targetRefs: [{group: gateway.networking.k8s.io, kind: GatewayClass, name: istio-waypoint}]`),
 		object("infra", waypointTargetRefs),
 	}, target)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i, want := range []string{"infra", "istio-system", "default"} {
-		if got := a.Config.GetProviders()[fmt.Sprint("origins-", i)].GetAudiences(); !slices.Equal(got, []string{want}) {
+		if got := a.Config.GetProviders()[fmt.Sprint("origins-", i)].GetAudiences(); !slices.Equal(got,
+			[]string{want}) {
 			t.Errorf("provider %d is of %v, want %s", i, got, want)
 		}
 	}

@@ -32,7 +32,9 @@ func exactMatcher(v string) *matcherv3.StringMatcher {
 }
 
 func regexMatcher(r string) *matcherv3.StringMatcher {
-	return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: r}}}
+	return &matcherv3.StringMatcher{
+		MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: r}},
+	}
 }
 
 func wildcardValueMatcher(v string) *matcherv3.ValueMatcher {
@@ -54,13 +56,16 @@ func orValueMatcher(list []*matcherv3.ValueMatcher) *matcherv3.ValueMatcher {
 	if len(list) == 1 {
 		return list[0]
 	}
-	return &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_OrMatch{OrMatch: &matcherv3.OrMatcher{ValueMatchers: list}}}
+	return &matcherv3.ValueMatcher{
+		MatchPattern: &matcherv3.ValueMatcher_OrMatch{OrMatch: &matcherv3.OrMatcher{ValueMatchers: list}},
+	}
 }
 
 func metadataMatcher(filter string, path []string, v *matcherv3.ValueMatcher) *matcherv3.MetadataMatcher {
 	m := &matcherv3.MetadataMatcher{Filter: filter, Value: v}
 	for _, p := range path {
-		m.Path = append(m.Path, &matcherv3.MetadataMatcher_PathSegment{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: p}})
+		m.Path = append(m.Path,
+			&matcherv3.MetadataMatcher_PathSegment{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: p}})
 	}
 	return m
 }

@@ -19,9 +19,18 @@ import (
 // operation lists what a `to` says, in the order in which istiod writes it.
 func (t *ruleTranslator) operationFields(path string, o *securityv1beta1.Operation) []ruleField[*rbacv3.Permission] {
 	return []ruleField[*rbacv3.Permission]{
-		{path: path + ".hosts", values: o.GetHosts(), notValues: o.GetNotHosts(), httpOnly: true, matchValue: hostPermission},
-		{path: path + ".methods", values: o.GetMethods(), notValues: o.GetNotMethods(), httpOnly: true, matchValue: t.methodPermission},
-		{path: path + ".paths", values: o.GetPaths(), notValues: o.GetNotPaths(), httpOnly: true, matchValue: pathPermission},
+		{
+			path: path + ".hosts", values: o.GetHosts(), notValues: o.GetNotHosts(), httpOnly: true,
+			matchValue: hostPermission,
+		},
+		{
+			path: path + ".methods", values: o.GetMethods(), notValues: o.GetNotMethods(), httpOnly: true,
+			matchValue: t.methodPermission,
+		},
+		{
+			path: path + ".paths", values: o.GetPaths(), notValues: o.GetNotPaths(), httpOnly: true,
+			matchValue: pathPermission,
+		},
 		{path: path + ".ports", values: o.GetPorts(), notValues: o.GetNotPorts(), matchValue: portPermission},
 	}
 }
@@ -36,7 +45,9 @@ func permissionCondition(path string, c *securityv1beta1.Condition) (f ruleField
 		f.matchValue = portPermission
 	case key == "connection.sni":
 		f.matchValue = func(v string) (*rbacv3.Permission, error) {
-			return &rbacv3.Permission{Rule: &rbacv3.Permission_RequestedServerName{RequestedServerName: wildcardMatcher(v)}}, nil
+			return &rbacv3.Permission{
+				Rule: &rbacv3.Permission_RequestedServerName{RequestedServerName: wildcardMatcher(v)},
+			}, nil
 		}
 	case strings.HasPrefix(key, "experimental.envoy.filters."):
 		f.matchAllValues = func(values []string) (*rbacv3.Permission, error) {
@@ -44,7 +55,11 @@ func permissionCondition(path string, c *securityv1beta1.Condition) (f ruleField
 			if !ok {
 				return nil, fmt.Errorf("invalid key %q: expected experimental.envoy.filters.<filter>[<key>]", key)
 			}
-			return &rbacv3.Permission{Rule: &rbacv3.Permission_Metadata{Metadata: metadataMatcher(filter, []string{name}, filterMetadataMatcher(values))}}, nil
+			return &rbacv3.Permission{
+				Rule: &rbacv3.Permission_Metadata{
+					Metadata: metadataMatcher(filter, []string{name}, filterMetadataMatcher(values)),
+				},
+			}, nil
 		}
 	default:
 		return f, false
@@ -67,7 +82,8 @@ func filterMetadataMatcher(values []string) *matcherv3.ValueMatcher {
 
 func hostPermission(v string) (*rbacv3.Permission, error) {
 	// Host names are the same in either case (RFC 9110 section 4.2.3).
-	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: withIgnoreCase(headerMatcher(":authority", v))}}, nil
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: withIgnoreCase(headerMatcher(":authority", v))}},
+		nil
 }
 
 func (t *ruleTranslator) methodPermission(v string) (*rbacv3.Permission, error) {
@@ -92,9 +108,17 @@ func pathPermission(v string) (*rbacv3.Permission, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &rbacv3.Permission{Rule: &rbacv3.Permission_UriTemplate{UriTemplate: &corev3.TypedExtensionConfig{Name: "uri-template", TypedConfig: a}}}, nil
+		return &rbacv3.Permission{
+			Rule: &rbacv3.Permission_UriTemplate{
+				UriTemplate: &corev3.TypedExtensionConfig{Name: "uri-template", TypedConfig: a},
+			},
+		}, nil
 	}
-	return &rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: wildcardMatcher(v)}}}}, nil
+	return &rbacv3.Permission{
+		Rule: &rbacv3.Permission_UrlPath{
+			UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: wildcardMatcher(v)}},
+		},
+	}, nil
 }
 
 func portPermission(v string) (*rbacv3.Permission, error) {
@@ -141,7 +165,11 @@ func withIgnoreCase(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
 // headerMatcher matches a header's value; "*" is presence.
 func headerMatcher(name, v string) *routev3.HeaderMatcher {
 	if v == "*" {
-		return &routev3.HeaderMatcher{Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_PresentMatch{PresentMatch: true}}
+		return &routev3.HeaderMatcher{
+			Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_PresentMatch{PresentMatch: true},
+		}
 	}
-	return &routev3.HeaderMatcher{Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: wildcardMatcher(v)}}
+	return &routev3.HeaderMatcher{
+		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: wildcardMatcher(v)},
+	}
 }

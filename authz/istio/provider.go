@@ -48,9 +48,11 @@ func resolveProviders(t *Target) map[string]*extAuthzProvider {
 		var errs []error
 		switch {
 		case p.httpConfig != nil:
-			errs = append(p.resolveService(t, p.httpConfig.GetService(), p.httpConfig.GetPort(), p.httpConfig.GetStatusOnError()), validateHTTPProvider(p.httpConfig)...)
+			errs = append(p.resolveService(t, p.httpConfig.GetService(), p.httpConfig.GetPort(),
+				p.httpConfig.GetStatusOnError()), validateHTTPProvider(p.httpConfig)...)
 		case p.grpcConfig != nil:
-			errs = p.resolveService(t, p.grpcConfig.GetService(), p.grpcConfig.GetPort(), p.grpcConfig.GetStatusOnError())
+			errs = p.resolveService(t, p.grpcConfig.GetService(), p.grpcConfig.GetPort(),
+				p.grpcConfig.GetStatusOnError())
 		default:
 			continue
 		}
@@ -115,7 +117,8 @@ func (t *Target) lookupHost(service string) (host string, err error) {
 	case namespace != "" || len(namespaces) == 0:
 		return "", fmt.Errorf("service %s not found in the mesh", service)
 	case len(namespaces) > 1:
-		return "", fmt.Errorf("service %s exists in several namespaces (%s); specify it as NAMESPACE/%[1]s", service, strings.Join(namespaces, ", "))
+		return "", fmt.Errorf("service %s exists in several namespaces (%s); specify it as NAMESPACE/%[1]s", service,
+			strings.Join(namespaces, ", "))
 	}
 	return host, nil
 }
@@ -137,7 +140,8 @@ func validateServiceName(service string) error {
 	if namespace == "" || ns != "" && ns != "*" && ns != "." && !dnsLabelRegexp.MatchString(ns) {
 		return bad
 	}
-	if first, rest, ok := strings.Cut(host, "."); host == "*" || ok && (first == "*" || dnsLabelRegexp.MatchString(first)) && isHostname(rest) && len(host) <= 255 {
+	if first, rest, ok := strings.Cut(host, "."); host == "*" ||
+		ok && (first == "*" || dnsLabelRegexp.MatchString(first)) && isHostname(rest) && len(host) <= 255 {
 		return nil
 	}
 	return bad
@@ -157,7 +161,8 @@ func isHostname(s string) bool {
 }
 
 func isValidProviderName(s string) bool {
-	return len(s) <= 63 && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") == "" && !strings.HasPrefix(s, "-") && !strings.HasSuffix(s, "-")
+	return len(s) <= 63 && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") == "" &&
+		!strings.HasPrefix(s, "-") && !strings.HasSuffix(s, "-")
 }
 
 // checkHTTP checks what a provider over HTTP has beside its service.
@@ -171,8 +176,10 @@ func validateHTTPProvider(c *httpProvider) (errs []error) {
 		name   string
 		values []string
 	}{
-		{"includeRequestHeadersInCheck", c.GetIncludeRequestHeadersInCheck()}, {"includeHeadersInCheck", legacyHeadersInCheck(c)},
-		{"headersToDownstreamOnDeny", c.GetHeadersToDownstreamOnDeny()}, {"headersToDownstreamOnAllow", c.GetHeadersToDownstreamOnAllow()},
+		{"includeRequestHeadersInCheck", c.GetIncludeRequestHeadersInCheck()},
+		{"includeHeadersInCheck", legacyHeadersInCheck(c)},
+		{"headersToDownstreamOnDeny", c.GetHeadersToDownstreamOnDeny()},
+		{"headersToDownstreamOnAllow", c.GetHeadersToDownstreamOnAllow()},
 		{"headersToUpstreamOnAllow", c.GetHeadersToUpstreamOnAllow()},
 	} {
 		if slices.Contains(l.values, "*") {
@@ -191,7 +198,8 @@ func legacyHeadersInCheck(c *httpProvider) []string {
 // http makes the filter of an HTTP chain. It asks where a policy with the prefix matched.
 func (p *extAuthzProvider) httpFilterConfig(policyPrefix string) *httpextauthzv3.ExtAuthz {
 	out := &httpextauthzv3.ExtAuthz{
-		TransportApiVersion: corev3.ApiVersion_V3, StatusOnError: p.statusOnError, FilterEnabledMetadata: extAuthzCondition(httpRBACFilter, policyPrefix),
+		TransportApiVersion: corev3.ApiVersion_V3, StatusOnError: p.statusOnError,
+		FilterEnabledMetadata: extAuthzCondition(httpRBACFilter, policyPrefix),
 	}
 	if c := p.grpcConfig; c != nil {
 		out.Services = &httpextauthzv3.ExtAuthz_GrpcService{GrpcService: p.grpcService()}
@@ -211,14 +219,16 @@ func (p *extAuthzProvider) httpFilterConfig(policyPrefix string) *httpextauthzv3
 func (p *extAuthzProvider) httpService() *httpextauthzv3.HttpService {
 	c := p.httpConfig
 	out := &httpextauthzv3.HttpService{PathPrefix: c.GetPathPrefix(), ServerUri: &corev3.HttpUri{
-		Uri: "http://" + p.hostname, HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: p.cluster}, Timeout: timeoutOrDefault(c.GetTimeout()),
+		Uri: "http://" + p.hostname, HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: p.cluster},
+		Timeout: timeoutOrDefault(c.GetTimeout()),
 	}}
 	more := c.GetIncludeAdditionalHeadersInCheck()
 	for _, name := range slices.Sorted(maps.Keys(more)) {
 		if out.AuthorizationRequest == nil {
 			out.AuthorizationRequest = &httpextauthzv3.AuthorizationRequest{}
 		}
-		out.AuthorizationRequest.HeadersToAdd = append(out.AuthorizationRequest.HeadersToAdd, &corev3.HeaderValue{Key: name, Value: more[name]})
+		out.AuthorizationRequest.HeadersToAdd = append(out.AuthorizationRequest.HeadersToAdd,
+			&corev3.HeaderValue{Key: name, Value: more[name]})
 	}
 	r := &httpextauthzv3.AuthorizationResponse{
 		AllowedUpstreamHeaders:        headerNameMatchers(c.GetHeadersToUpstreamOnAllow()),
@@ -237,15 +247,17 @@ func (p *extAuthzProvider) networkFilterConfig(policyPrefix string) *networkexta
 		return nil
 	}
 	return &networkextauthzv3.ExtAuthz{
-		StatPrefix: tcpStatPrefix, FailureModeAllow: p.grpcConfig.GetFailOpen(), TransportApiVersion: corev3.ApiVersion_V3,
-		GrpcService: p.grpcService(), FilterEnabledMetadata: extAuthzCondition(tcpRBACFilter, policyPrefix),
+		StatPrefix: tcpStatPrefix, FailureModeAllow: p.grpcConfig.GetFailOpen(),
+		TransportApiVersion: corev3.ApiVersion_V3,
+		GrpcService:         p.grpcService(), FilterEnabledMetadata: extAuthzCondition(tcpRBACFilter, policyPrefix),
 	}
 }
 
 func (p *extAuthzProvider) grpcService() *corev3.GrpcService {
-	return &corev3.GrpcService{Timeout: timeoutOrDefault(p.grpcConfig.GetTimeout()), TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
-		EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: p.cluster, Authority: p.hostname},
-	}}
+	return &corev3.GrpcService{Timeout: timeoutOrDefault(p.grpcConfig.GetTimeout()),
+		TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+			EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: p.cluster, Authority: p.hostname},
+		}}
 }
 
 // patience is how long to wait for a provider: ten minutes by default, as istiod has it.
@@ -260,7 +272,10 @@ func bufferSettings(b *requestBody) *httpextauthzv3.BufferSettings {
 	if b == nil {
 		return nil
 	}
-	return &httpextauthzv3.BufferSettings{MaxRequestBytes: b.GetMaxRequestBytes(), AllowPartialMessage: b.GetAllowPartialMessage(), PackAsBytes: b.GetPackAsBytes()}
+	return &httpextauthzv3.BufferSettings{
+		MaxRequestBytes: b.GetMaxRequestBytes(), AllowPartialMessage: b.GetAllowPartialMessage(),
+		PackAsBytes: b.GetPackAsBytes(),
+	}
 }
 
 // headerList matches header names, in any case; * may stand at one end.

@@ -65,34 +65,42 @@ func (t *ruleTranslator) buildPolicy(r *securityv1beta1.Rule) (*rbacv3.Policy, e
 		tos = []*securityv1beta1.Rule_To{nil}
 	}
 	for i, to := range tos {
-		parts, err := fieldMatchers(t, append(t.operationFields(fmt.Sprintf("to[%d].operation", i), to.GetOperation()), permissions...), orPermissions, notPermission)
+		parts, err := fieldMatchers(t, append(t.operationFields(fmt.Sprintf("to[%d].operation", i), to.GetOperation()),
+			permissions...), orPermissions, notPermission)
 		if err != nil {
 			return nil, err
 		}
 		if len(parts) == 0 {
 			parts = []*rbacv3.Permission{anyPermission()}
 		}
-		out.Permissions = append(out.Permissions, &rbacv3.Permission{Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: parts}}})
+		out.Permissions = append(out.Permissions, &rbacv3.Permission{
+			Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: parts}},
+		})
 	}
 	froms := r.GetFrom()
 	if len(froms) == 0 {
 		froms = []*securityv1beta1.Rule_From{nil}
 	}
 	for i, from := range froms {
-		parts, err := fieldMatchers(t, append(t.sourceFields(fmt.Sprintf("from[%d].source", i), from.GetSource()), principals...), orPrincipals, notPrincipal)
+		parts, err := fieldMatchers(t, append(t.sourceFields(fmt.Sprintf("from[%d].source", i), from.GetSource()),
+			principals...), orPrincipals, notPrincipal)
 		if err != nil {
 			return nil, err
 		}
 		if len(parts) == 0 {
 			parts = []*rbacv3.Principal{anyPrincipal()}
 		}
-		out.Principals = append(out.Principals, &rbacv3.Principal{Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{Ids: parts}}})
+		out.Principals = append(out.Principals, &rbacv3.Principal{
+			Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{Ids: parts}},
+		})
 	}
 	return out, nil
 }
 
 // conditions sorts the conditions of a rule into those of what is asked for and of who asks.
-func (t *ruleTranslator) splitConditions(when []*securityv1beta1.Condition) ([]ruleField[*rbacv3.Permission], []ruleField[*rbacv3.Principal], error) {
+func (t *ruleTranslator) splitConditions(
+	when []*securityv1beta1.Condition,
+) ([]ruleField[*rbacv3.Permission], []ruleField[*rbacv3.Principal], error) {
 	var permissions []ruleField[*rbacv3.Permission]
 	var principals []ruleField[*rbacv3.Principal]
 	for i, c := range when {
@@ -122,10 +130,12 @@ func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M)
 		f := &fields[i]
 		if f.httpOnly && t.target.TCP && len(f.values)+len(f.notValues) > 0 {
 			if t.isAllow {
-				t.dropReasons = append(t.dropReasons, f.path+" applies only to HTTP, so on a TCP port the rule allows nothing")
+				t.dropReasons = append(t.dropReasons,
+					f.path+" applies only to HTTP, so on a TCP port the rule allows nothing")
 				return nil, errRuleDropped
 			}
-			t.dropReasons = append(t.dropReasons, f.path+" applies only to HTTP, so on a TCP port the rule is enforced without it")
+			t.dropReasons = append(t.dropReasons,
+				f.path+" applies only to HTTP, so on a TCP port the rule is enforced without it")
 			continue
 		}
 		if f.matchField != nil {

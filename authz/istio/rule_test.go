@@ -57,9 +57,11 @@ func TestIPBlocksMatchTunnelClient(t *testing.T) {
 			target := helloworldTarget
 			target.Version = v
 			chain := mustCompileChain(t, target, parsePolicy(t, "default",
-				helloworldTargetRefs+`, action: `+action+`, rules: [{from: [{source: {ipBlocks: [10.0.0.0/8], notIpBlocks: [10.1.0.0/16]}}]}]`))
+				helloworldTargetRefs+`, action: `+action+
+					`, rules: [{from: [{source: {ipBlocks: [10.0.0.0/8], notIpBlocks: [10.1.0.0/16]}}]}]`))
 			for client, matches := range map[string]bool{"10.2.0.1": true, "10.1.0.1": false, "192.0.2.1": false} {
-				if got := chain.Decide(&authz.Request{HTTP: true, DirectRemoteIP: netip.MustParseAddr(client)}); got.Allowed != (matches == (action == "ALLOW")) {
+				if got := chain.Decide(&authz.Request{HTTP: true,
+					DirectRemoteIP: netip.MustParseAddr(client)}); got.Allowed != (matches == (action == "ALLOW")) {
 					t.Errorf("%v, %s, client %s: allowed %v", v, action, client, got.Allowed)
 				}
 			}
@@ -74,26 +76,41 @@ func TestInvalidValuesAreDropped(t *testing.T) {
 		version               Version
 		rule, without, reason string
 	}{
-		{Newest, `from: [{source: {ipBlocks: [x, 10.0.0.1]}}]`, `from: [{source: {ipBlocks: [10.0.0.1]}}]`, "from[0].source.ipBlocks" + noAddress},
-		{V127, `from: [{source: {ipBlocks: [x, 10.0.0.1]}}]`, `from: [{source: {ipBlocks: [10.0.0.1]}}]`, "from[0].source.ipBlocks" + noAddress},
+		{
+			Newest, `from: [{source: {ipBlocks: [x, 10.0.0.1]}}]`, `from: [{source: {ipBlocks: [10.0.0.1]}}]`,
+			"from[0].source.ipBlocks" + noAddress,
+		},
+		{
+			V127, `from: [{source: {ipBlocks: [x, 10.0.0.1]}}]`, `from: [{source: {ipBlocks: [10.0.0.1]}}]`,
+			"from[0].source.ipBlocks" + noAddress,
+		},
 		{Newest, `when: [{key: remote.ip, values: [x]}]`, ``, "when[0]" + noAddress},
 		{Newest, `when: [{key: destination.ip, notValues: [x]}]`, ``, "when[0]" + noAddress},
-		{Newest, `when: [{key: "request.headers[a", values: [b]}]`, ``, `when[0]: "[a" must be a name in square brackets`},
-		{Newest, `when: [{key: "request.auth.claims.a]", values: [b]}]`, ``, `when[0]: ".a]" must be a name in square brackets`},
+		{
+			Newest, `when: [{key: "request.headers[a", values: [b]}]`, ``,
+			`when[0]: "[a" must be a name in square brackets`,
+		},
+		{
+			Newest, `when: [{key: "request.auth.claims.a]", values: [b]}]`, ``,
+			`when[0]: ".a]" must be a name in square brackets`,
+		},
 		{Newest, `when: [{key: experimental.envoy.filters.a, values: [b]}]`, ``,
 			`when[0]: invalid key "experimental.envoy.filters.a": expected experimental.envoy.filters.<filter>[<key>]`},
 	} {
 		target := helloworldTarget
 		target.Version, target.Unvalidated = c.version, true
 		rules := func(action, rule string) *Rules {
-			return mustCompile(t, target, parsePolicy(t, "default", helloworldTargetRefs+`, action: `+action+`, rules: [{`+rule+`}]`))
+			return mustCompile(t, target,
+				parsePolicy(t, "default", helloworldTargetRefs+`, action: `+action+`, rules: [{`+rule+`}]`))
 		}
 		wantSkipped := func(end string) []Skipped { return []Skipped{{"default", "p", "rules[0]: " + c.reason + end}} }
-		if got := rules("ALLOW", c.rule); len(got.Allow.Enforced.GetPolicies()) != 0 || !slices.Equal(got.Skipped, wantSkipped(": the rule is ignored")) {
+		if got := rules("ALLOW", c.rule); len(got.Allow.Enforced.GetPolicies()) != 0 ||
+			!slices.Equal(got.Skipped, wantSkipped(": the rule is ignored")) {
 			t.Errorf("ALLOW %s: %v; skipped %v", c.rule, got.Allow.Enforced, got.Skipped)
 		}
 		got := rules("DENY", c.rule)
-		if !proto.Equal(got.Deny.Enforced, rules("DENY", c.without).Deny.Enforced) || !slices.Equal(got.Skipped, wantSkipped(": the rule is enforced without this value")) {
+		if !proto.Equal(got.Deny.Enforced, rules("DENY", c.without).Deny.Enforced) ||
+			!slices.Equal(got.Skipped, wantSkipped(": the rule is enforced without this value")) {
 			t.Errorf("DENY %s: %v; skipped %v", c.rule, got.Deny.Enforced, got.Skipped)
 		}
 	}
@@ -115,8 +132,10 @@ func TestFieldsFromNewerReleasesAreRejected(t *testing.T) {
 	target := helloworldTarget
 	target.Version, target.Unvalidated = V124, true
 	for _, action := range []string{"ALLOW", "DENY", "AUDIT", "CUSTOM"} {
-		p := parsePolicy(t, "default", helloworldTargetRefs+`, action: `+action+`, rules: [{from: [{source: {serviceAccounts: [a]}}]}]`)
-		const want = "AuthorizationPolicy default/p: rules[0].from[0].source.serviceAccounts: not supported by istiod 1.24.0; requires 1.25 or later"
+		p := parsePolicy(t, "default",
+			helloworldTargetRefs+`, action: `+action+`, rules: [{from: [{source: {serviceAccounts: [a]}}]}]`)
+		const want = "AuthorizationPolicy default/p: rules[0].from[0].source.serviceAccounts: not supported by " +
+			"istiod 1.24.0; requires 1.25 or later"
 		if _, err := Compile([]Policy{p}, target); err == nil || err.Error() != want {
 			t.Errorf("%s: %v", action, err)
 		}
@@ -126,7 +145,8 @@ func TestFieldsFromNewerReleasesAreRejected(t *testing.T) {
 // The path of a claim is names in brackets. What only begins and ends with a bracket is one name; nil stands for an error.
 func TestParseClaimPath(t *testing.T) {
 	for path, want := range map[string][]string{
-		"[a]": {"a"}, "[a][b]": {"a", "b"}, "[][b]": {"", "b"}, "[a]x[b]": {"a]x[b"}, "[a]b]": {"a]b"}, "[[a][b]": {"[a][b"}, "[a[b]]": {"a[b]"},
+		"[a]": {"a"}, "[a][b]": {"a", "b"}, "[][b]": {"", "b"}, "[a]x[b]": {"a]x[b"}, "[a]b]": {"a]b"},
+		"[[a][b]": {"[a][b"}, "[a[b]]": {"a[b]"},
 		"a": nil, "[a": nil, "a]": nil, "[a][b": nil,
 	} {
 		if got, err := parseClaimPath(path); (err != nil) != (want == nil) || err == nil && !slices.Equal(got, want) {
@@ -149,7 +169,8 @@ func TestRequestPrincipalSplitsAtLastSlash(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, claim := range []string{"iss", "sub"} {
-			if got := p.GetAndIds().GetIds()[i]; !proto.Equal(got, metadataPrincipal([]string{jwtPayloadKey, claim}, stringValueMatcher(want[i]))) {
+			if got := p.GetAndIds().GetIds()[i]; !proto.Equal(got,
+				metadataPrincipal([]string{jwtPayloadKey, claim}, stringValueMatcher(want[i]))) {
 				t.Errorf("%s: %v, want %v", value, got, want[i])
 			}
 		}
@@ -158,7 +179,10 @@ func TestRequestPrincipalSplitsAtLastSlash(t *testing.T) {
 
 // A value of a filter's metadata is an element of a list only with both brackets.
 func TestFilterMetadataMatcher(t *testing.T) {
-	for value, want := range map[string]*matcherv3.ValueMatcher{"[a]": listElementMatcher(wildcardValueMatcher("a")), "[a": wildcardValueMatcher("[a"), "a]": wildcardValueMatcher("a]")} {
+	for value, want := range map[string]*matcherv3.ValueMatcher{
+		"[a]": listElementMatcher(wildcardValueMatcher("a")), "[a": wildcardValueMatcher("[a"),
+		"a]": wildcardValueMatcher("a]"),
+	} {
 		if got := filterMetadataMatcher([]string{value}); !proto.Equal(got, want) {
 			t.Errorf("%s: %v", value, got)
 		}
@@ -201,7 +225,9 @@ func TestExpandPrincipalAliases(t *testing.T) {
 
 // What a ztunnel enforces of a rule is another, simpler rule; "" stands for none. It knows no aliases of trust domains.
 func TestRulesReducedForZtunnel(t *testing.T) {
-	ztunnel := Target{Workload: &Workload{Namespace: "default", Mode: Ambient}, TrustDomains: []string{"cluster.local", "old.test"}}
+	ztunnel := Target{
+		Workload: &Workload{Namespace: "default", Mode: Ambient}, TrustDomains: []string{"cluster.local", "old.test"},
+	}
 	plain := helloworldTarget
 	plain.TCP = true
 	only := func(r *Rules) *rbacv3.Policy {
@@ -212,17 +238,27 @@ func TestRulesReducedForZtunnel(t *testing.T) {
 		return r.Allow.Enforced.GetPolicies()[key]
 	}
 	for _, c := range []struct{ action, rule, want string }{
-		{"ALLOW", `{from: [{source: {principals: [old.test/ns/a/sa/b]}}]}`, `{from: [{source: {principals: [old.test/ns/a/sa/b]}}]}`},
+		{
+			"ALLOW", `{from: [{source: {principals: [old.test/ns/a/sa/b]}}]}`,
+			`{from: [{source: {principals: [old.test/ns/a/sa/b]}}]}`,
+		},
 		{"ALLOW", `{to: [{operation: {notPorts: ["80"]}}]}`, `{to: [{operation: {notPorts: ["80"]}}]}`},
 		{"ALLOW", `{to: [{operation: {ports: ["80"], methods: [GET]}}]}`, ``},
 		{"DENY", `{to: [{operation: {ports: ["80"], methods: [GET]}}]}`, `{to: [{operation: {ports: ["80"]}}]}`},
-		{"DENY", `{to: [{operation: {ports: ["80"]}}, {operation: {methods: [GET]}}]}`, `{to: [{operation: {ports: ["80"]}}]}`},
-		{"DENY", `{from: [{source: {namespaces: [a], trustDomains: [b], notTrustDomains: [c]}}]}`, `{from: [{source: {namespaces: [a]}}]}`},
+		{
+			"DENY", `{to: [{operation: {ports: ["80"]}}, {operation: {methods: [GET]}}]}`,
+			`{to: [{operation: {ports: ["80"]}}]}`,
+		},
+		{
+			"DENY", `{from: [{source: {namespaces: [a], trustDomains: [b], notTrustDomains: [c]}}]}`,
+			`{from: [{source: {namespaces: [a]}}]}`,
+		},
 	} {
 		got := only(mustCompile(t, ztunnel, parsePolicy(t, "default", `action: `+c.action+`, rules: [`+c.rule+`]`)))
 		var want *rbacv3.Policy
 		if c.want != "" {
-			want = only(mustCompile(t, plain, parsePolicy(t, "default", helloworldTargetRefs+`, action: `+c.action+`, rules: [`+c.want+`]`)))
+			want = only(mustCompile(t, plain,
+				parsePolicy(t, "default", helloworldTargetRefs+`, action: `+c.action+`, rules: [`+c.want+`]`)))
 		}
 		if !proto.Equal(got, want) {
 			t.Errorf("%s %s: %v, want %v", c.action, c.rule, got, want)

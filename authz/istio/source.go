@@ -24,18 +24,40 @@ const (
 // source lists what a `from` says, in the order in which istiod writes it.
 func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []ruleField[*rbacv3.Principal] {
 	return []ruleField[*rbacv3.Principal]{
-		{path: path + ".principals", values: t.expandPrincipalAliases(s.GetPrincipals()), notValues: t.expandPrincipalAliases(s.GetNotPrincipals()), matchValue: t.identityPrincipal},
-		{path: path + ".requestPrincipals", values: s.GetRequestPrincipals(), notValues: s.GetNotRequestPrincipals(), httpOnly: true, matchAllValues: jwtPrincipal},
-		{path: path + ".serviceAccounts", values: s.GetServiceAccounts(), notValues: s.GetNotServiceAccounts(), matchValue: t.serviceAccountPrincipal},
-		{path: path + ".trustDomains", values: t.expandTrustDomains(s.GetTrustDomains()), notValues: t.expandTrustDomains(s.GetNotTrustDomains()), matchValue: t.trustDomainPrincipal},
-		{path: path + ".namespaces", values: s.GetNamespaces(), notValues: s.GetNotNamespaces(), matchValue: t.namespacePrincipal},
-		{path: path + ".remoteIpBlocks", values: s.GetRemoteIpBlocks(), notValues: s.GetNotRemoteIpBlocks(), matchValue: remoteIPPrincipal},
-		t.sourceIPField(ruleField[*rbacv3.Principal]{path: path + ".ipBlocks", values: s.GetIpBlocks(), notValues: s.GetNotIpBlocks()}),
+		{
+			path: path + ".principals", values: t.expandPrincipalAliases(s.GetPrincipals()),
+			notValues: t.expandPrincipalAliases(s.GetNotPrincipals()), matchValue: t.identityPrincipal,
+		},
+		{
+			path: path + ".requestPrincipals", values: s.GetRequestPrincipals(), notValues: s.GetNotRequestPrincipals(),
+			httpOnly: true, matchAllValues: jwtPrincipal,
+		},
+		{
+			path: path + ".serviceAccounts", values: s.GetServiceAccounts(), notValues: s.GetNotServiceAccounts(),
+			matchValue: t.serviceAccountPrincipal,
+		},
+		{
+			path: path + ".trustDomains", values: t.expandTrustDomains(s.GetTrustDomains()),
+			notValues: t.expandTrustDomains(s.GetNotTrustDomains()), matchValue: t.trustDomainPrincipal,
+		},
+		{
+			path: path + ".namespaces", values: s.GetNamespaces(), notValues: s.GetNotNamespaces(),
+			matchValue: t.namespacePrincipal,
+		},
+		{
+			path: path + ".remoteIpBlocks", values: s.GetRemoteIpBlocks(), notValues: s.GetNotRemoteIpBlocks(),
+			matchValue: remoteIPPrincipal,
+		},
+		t.sourceIPField(ruleField[*rbacv3.Principal]{
+			path: path + ".ipBlocks", values: s.GetIpBlocks(), notValues: s.GetNotIpBlocks(),
+		}),
 	}
 }
 
 // principalCondition translates a condition on an attribute of who asks; ok is false for one that istiod does not know.
-func (t *ruleTranslator) principalCondition(path string, c *securityv1beta1.Condition) (f ruleField[*rbacv3.Principal], ok bool) {
+func (t *ruleTranslator) principalCondition(
+	path string, c *securityv1beta1.Condition,
+) (f ruleField[*rbacv3.Principal], ok bool) {
 	f = ruleField[*rbacv3.Principal]{path: path, values: c.GetValues(), notValues: c.GetNotValues()}
 	switch key := c.GetKey(); {
 	case key == "source.ip":
@@ -47,9 +69,11 @@ func (t *ruleTranslator) principalCondition(path string, c *securityv1beta1.Cond
 	case key == "source.serviceAccount" && t.target.Version.supportsServiceAccounts():
 		f.matchValue = t.serviceAccountPrincipal
 	case key == "source.trustDomain" && t.target.Version.supportsTrustDomains():
-		f.matchValue, f.values, f.notValues = t.trustDomainPrincipal, t.expandTrustDomains(f.values), t.expandTrustDomains(f.notValues)
+		f.matchValue, f.values, f.notValues = t.trustDomainPrincipal, t.expandTrustDomains(f.values),
+			t.expandTrustDomains(f.notValues)
 	case key == "source.principal":
-		f.matchValue, f.values, f.notValues = t.identityPrincipal, t.expandPrincipalAliases(f.values), t.expandPrincipalAliases(f.notValues)
+		f.matchValue, f.values, f.notValues = t.identityPrincipal, t.expandPrincipalAliases(f.values),
+			t.expandPrincipalAliases(f.notValues)
 	case key == "request.auth.principal":
 		f.httpOnly, f.matchAllValues = true, jwtPrincipal
 	case key == "request.auth.audiences":
@@ -59,7 +83,9 @@ func (t *ruleTranslator) principalCondition(path string, c *securityv1beta1.Cond
 	case strings.HasPrefix(key, "request.headers"):
 		f.httpOnly, f.matchValue = true, t.headerPrincipalFunc(strings.TrimPrefix(key, "request.headers"))
 	case strings.HasPrefix(key, "request.auth.claims"):
-		f.httpOnly, f.matchAllValues = true, claimPrincipalFunc(func() ([]string, error) { return parseClaimPath(strings.TrimPrefix(key, "request.auth.claims")) })
+		f.httpOnly, f.matchAllValues = true, claimPrincipalFunc(func() ([]string, error) {
+			return parseClaimPath(strings.TrimPrefix(key, "request.auth.claims"))
+		})
 	default:
 		return f, false
 	}
@@ -139,7 +165,8 @@ func (t *ruleTranslator) regexLiteral(v string, quoted bool, since string) strin
 		return q
 	}
 	note := fmt.Sprintf("istiod %s does not escape %q in the regular expression it generates, so the value also "+
-		"matches other identities; avoid characters such as \".\", or upgrade to istiod %s or later", t.target.Version, v, since)
+		"matches other identities; avoid characters such as \".\", or upgrade to istiod %s or later",
+		t.target.Version, v, since)
 	if !slices.Contains(t.notes, note) {
 		t.notes = append(t.notes, note)
 	}
@@ -152,7 +179,8 @@ func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) 
 	case v == "*":
 		return peerIdentityPrincipal(regexMatcher(".+"))
 	case strings.HasPrefix(v, "*"):
-		return peerIdentityPrincipal(regexMatcher(spiffePrefix + ".*" + t.regexLiteral(v[1:], t.target.Version.escapesAllNames(), nameEscapingReleases)))
+		return peerIdentityPrincipal(regexMatcher(spiffePrefix + ".*" +
+			t.regexLiteral(v[1:], t.target.Version.escapesAllNames(), nameEscapingReleases)))
 	case strings.HasSuffix(v, "*"):
 		return peerIdentityPrincipal(prefixMatcher(spiffePrefix + v[:len(v)-1]))
 	}
@@ -192,7 +220,8 @@ func (t *ruleTranslator) trustDomainPrincipal(v string) (*rbacv3.Principal, erro
 	if !ok {
 		return peerIdentityPrincipal(prefixMatcher(spiffePrefix + v + "/"))
 	}
-	return peerIdentityPrincipal(regexMatcher(spiffePrefix + regexp.QuoteMeta(before) + "[^/]*" + regexp.QuoteMeta(after) + "/.*"))
+	return peerIdentityPrincipal(regexMatcher(spiffePrefix + regexp.QuoteMeta(before) + "[^/]*" +
+		regexp.QuoteMeta(after) + "/.*"))
 }
 
 func remoteIPPrincipal(v string) (*rbacv3.Principal, error) {
@@ -230,9 +259,12 @@ func jwtPrincipal(values []string) (*rbacv3.Principal, error) {
 		case strings.HasSuffix(v, "*"):
 			sub = prefixMatcher(strings.TrimSuffix(subject, "*"))
 		}
-		out = append(out, &rbacv3.Principal{Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{Ids: []*rbacv3.Principal{
-			metadataPrincipal([]string{jwtPayloadKey, "iss"}, stringValueMatcher(iss)), metadataPrincipal([]string{jwtPayloadKey, "sub"}, stringValueMatcher(sub)),
-		}}}})
+		out = append(out, &rbacv3.Principal{
+			Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{Ids: []*rbacv3.Principal{
+				metadataPrincipal([]string{jwtPayloadKey, "iss"}, stringValueMatcher(iss)),
+				metadataPrincipal([]string{jwtPayloadKey, "sub"}, stringValueMatcher(sub)),
+			}}},
+		})
 	}
 	if len(out) == 1 {
 		return out[0], nil

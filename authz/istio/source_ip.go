@@ -68,7 +68,9 @@ func (t *ruleTranslator) parseCIDRs(path string, values []string) ([]*xdscorev3.
 
 func peerAddressPrincipal(ranges []*xdscorev3.CidrRange, invert bool) *rbacv3.Principal {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
-		Key:     authz.PeerDirectRemoteIP,
-		Matcher: &matcherv3.FilterStateMatcher_AddressMatch{AddressMatch: &matcherv3.AddressMatcher{Ranges: ranges, InvertMatch: invert}},
+		Key: authz.PeerDirectRemoteIP,
+		Matcher: &matcherv3.FilterStateMatcher_AddressMatch{
+			AddressMatch: &matcherv3.AddressMatcher{Ranges: ranges, InvertMatch: invert},
+		},
 	}}}
 }

@@ -113,7 +113,8 @@ var trapTemplates = [trapCount]struct{ id, text, fix string }{
 			"goes directly to the pods, so this policy is not enforced.",
 		"Correct the istio.io/use-waypoint label, or create a Gateway of class istio-waypoint."},
 	trapWaypointNotForServices: {"waypoint-for",
-		"{1} is labeled istio.io/waypoint-for: {2}, so it does not handle traffic to {0} and this policy is not enforced.",
+		"{1} is labeled istio.io/waypoint-for: {2}, so it does not handle traffic to {0} and this policy is " +
+			"not enforced.",
 		"Set the waypoint's istio.io/waypoint-for label to service or all."},
 	trapWaypointForNone: {"waypoint-for",
 		"{0} is labeled istio.io/waypoint-for: none, so it handles no traffic and this policy is not enforced.",
@@ -166,7 +167,8 @@ var trapTemplates = [trapCount]struct{ id, text, fix string }{
 	trapWaypointDeniedByRule: {"waypoint-denied",
 		"For traffic through {0}, ztunnel sees the waypoint's identity instead of the original client's. This DENY " +
 			"rule also matches {1}, so all traffic from the waypoint is denied.",
-		"Add {1} to notPrincipals. Move the rules about clients to a policy with targetRefs, which the waypoint enforces."},
+		"Add {1} to notPrincipals. Move the rules about clients to a policy with targetRefs, which the " +
+			"waypoint enforces."},
 	trapClientHiddenByWaypoint: {"sees-waypoint-identity",
 		"For traffic through {0}, ztunnel sees the waypoint's identity instead of the original client's. This rule " +
 			"does not match the waypoint, so the clients it should deny can still connect through the waypoint.",
@@ -229,7 +231,8 @@ var trapTemplates = [trapCount]struct{ id, text, fix string }{
 	trapAlsoAppliesToGateways: {"gateways-too",
 		"{0} also enforces this policy because the policy has no selector. Clients outside the mesh have no " +
 			"identity, so ALLOW rules that require an identity never match their requests.",
-		"Add an ALLOW policy that targets Gateway {1} for external traffic, or add a selector for the intended workloads."},
+		"Add an ALLOW policy that targets Gateway {1} for external traffic, or add a selector for the " +
+			"intended workloads."},
 	trapSelectorAndTargetRefs: {"selector-and-targetrefs",
 		"The policy has targetRefs, so its selector is ignored. Current Istio versions reject a policy that has both.",
 		"Remove one of the two. To enforce rules at both the waypoint and the pods, write two policies."},
@@ -268,7 +271,10 @@ func (e *enforcementQuery) addTrap(kind trapKind, field string, args ...any) {
 		pairs = append(pairs, fmt.Sprintf("{%d}", i), fmt.Sprint(a))
 	}
 	r := strings.NewReplacer(pairs...)
-	t := Trap{ID: trapTemplates[kind].id, Field: field, Text: r.Replace(trapTemplates[kind].text), Fix: r.Replace(trapTemplates[kind].fix)}
+	t := Trap{
+		ID: trapTemplates[kind].id, Field: field, Text: r.Replace(trapTemplates[kind].text),
+		Fix: r.Replace(trapTemplates[kind].fix),
+	}
 	if !slices.Contains(e.result.Traps, t) {
 		e.result.Traps = append(e.result.Traps, t)
 	}

@@ -24,9 +24,12 @@ func newShopMesh(services ...string) *Mesh {
 	for _, name := range services {
 		m.Services = append(m.Services, Service{
 			Object:   Object{Kind: "Service", Namespace: "shop", Name: name},
-			Selector: map[string]string{"app": name}, Ports: []Port{{80, true}}, Waypoint: &Object{Namespace: "shop", Name: "waypoint"},
+			Selector: map[string]string{"app": name}, Ports: []Port{{80, true}},
+			Waypoint: &Object{Namespace: "shop", Name: "waypoint"},
 		})
-		m.Workloads = append(m.Workloads, Workload{Namespace: "shop", Name: name, Labels: map[string]string{"app": name, "team": "shop"}, Mode: Ambient})
+		m.Workloads = append(m.Workloads, Workload{
+			Namespace: "shop", Name: name, Labels: map[string]string{"app": name, "team": "shop"}, Mode: Ambient,
+		})
 	}
 	return m
 }
@@ -56,16 +59,26 @@ func TestEnforcerKinds(t *testing.T) {
 	m.Services[1].Ports = []Port{{3306, false}}
 	m.Gateways = append(m.Gateways, Gateway{Namespace: "shop", Name: "ingress", Class: "istio"})
 	m.Workloads = append(m.Workloads,
-		Workload{Namespace: "shop", Name: "ingress-pods", Labels: map[string]string{"app": "ingress", gatewayNameLabel: "ingress"}},
-		Workload{Namespace: "shop", Name: "classic", Labels: map[string]string{"app": "classic"}, Mode: HasSidecar, Gateway: true},
+		Workload{
+			Namespace: "shop", Name: "ingress-pods",
+			Labels: map[string]string{"app": "ingress", gatewayNameLabel: "ingress"},
+		},
+		Workload{
+			Namespace: "shop", Name: "classic", Labels: map[string]string{"app": "classic"},
+			Mode: HasSidecar, Gateway: true,
+		},
 		Workload{Namespace: "shop", Name: "old", Labels: map[string]string{"app": "old"}, Mode: HasSidecar},
 	)
 	for fields, want := range map[string]string{
-		`targetRefs: [{kind: Service, name: cart}, {kind: Service, name: cart}]`: "waypoint: Gateway shop/waypoint guards Service shop/cart, HTTP",
-		`targetRefs: [{kind: Service, name: db}]`:                                "waypoint: Gateway shop/waypoint guards Service shop/db, connections only",
-		`selector: {matchLabels: {app: ingress}}`:                                "gateway: Gateway shop/ingress guards Gateway shop/ingress, HTTP",
-		`selector: {matchLabels: {app: classic}}`:                                "gateway: Workload shop/classic guards Workload shop/classic, HTTP",
-		`selector: {matchLabels: {app: old}}, action: AUDIT`:                     "sidecar: Workload shop/old guards Workload shop/old, HTTP",
+		`targetRefs: [{kind: Service, name: cart}, {kind: Service, name: cart}]`: "waypoint: Gateway shop/waypoint " +
+			"guards Service shop/cart, HTTP",
+		`targetRefs: [{kind: Service, name: db}]`: "waypoint: Gateway shop/waypoint " +
+			"guards Service shop/db, connections only",
+		`selector: {matchLabels: {app: ingress}}`: "gateway: Gateway shop/ingress " +
+			"guards Gateway shop/ingress, HTTP",
+		`selector: {matchLabels: {app: classic}}`: "gateway: Workload shop/classic " +
+			"guards Workload shop/classic, HTTP",
+		`selector: {matchLabels: {app: old}}, action: AUDIT`: "sidecar: Workload shop/old guards Workload shop/old, HTTP",
 	} {
 		e := queryEnforcement(t, m, parsePolicy(t, "shop", fields))
 		if got := formatEnforcement(e); got != want+"\n" {
@@ -92,12 +105,26 @@ func TestTargetRefsPolicyTraps(t *testing.T) {
 		{Newest, asDryRun(parsePolicy(t, "shop", helloworldTargetRefs+custom)), "target-missing@targetRefs[0].name"},
 
 		// All ports are HTTP.
-		{Newest, parsePolicy(t, "shop", cartTargetRefs+`, rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`), ""},
+		{
+			Newest, parsePolicy(t, "shop", cartTargetRefs+`, rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`),
+			"",
+		},
 
 		// Wherever a principal stands, and nowhere else.
-		{Newest, parsePolicy(t, "shop", cartTargetRefs+`, rules: [{from: [{source: {notPrincipals: ["spiffe://a"]}}]}]`), "spiffe-prefix@rules[0].from[0].source.notPrincipals"},
-		{Newest, parsePolicy(t, "shop", cartTargetRefs+`, rules: [{when: [{key: source.principal, notValues: ["spiffe://a"]}]}]`), "spiffe-prefix@rules[0].when[0]"},
-		{Newest, parsePolicy(t, "shop", cartTargetRefs+`, rules: [{when: [{key: destination.ip, values: [10.0.0.1]}]}]`), ""},
+		{
+			Newest, parsePolicy(t, "shop",
+				cartTargetRefs+`, rules: [{from: [{source: {notPrincipals: ["spiffe://a"]}}]}]`),
+			"spiffe-prefix@rules[0].from[0].source.notPrincipals",
+		},
+		{
+			Newest, parsePolicy(t, "shop",
+				cartTargetRefs+`, rules: [{when: [{key: source.principal, notValues: ["spiffe://a"]}]}]`),
+			"spiffe-prefix@rules[0].when[0]",
+		},
+		{
+			Newest, parsePolicy(t, "shop",
+				cartTargetRefs+`, rules: [{when: [{key: destination.ip, values: [10.0.0.1]}]}]`), "",
+		},
 	} {
 		m := newShopMesh("cart")
 		m.Version = c.version
@@ -161,18 +188,28 @@ func TestWaypointBypassTrap(t *testing.T) {
 		"no policy, and a sidecar": {HasSidecar, []Policy{}, true},
 		"pods outside of the mesh": {NotInMesh, []Policy{}, false},
 		"by selector":              {Ambient, []Policy{closes}, false},
-		"by a condition":           {Ambient, []Policy{in("shop", `rules: [{when: [{key: source.namespace, values: [shop]}]}]`)}, false},
-		"for the namespace":        {Ambient, []Policy{in("shop", rulesFromWaypoint)}, false},
-		"for the mesh":             {Ambient, []Policy{in("istio-system", rulesFromWaypoint)}, false},
-		"for another namespace":    {Ambient, []Policy{in("web", rulesFromWaypoint)}, true},
-		"for other pods":           {Ambient, []Policy{in("shop", `selector: {matchLabels: {app: cart, team: web}}`)}, true},
-		"for the waypoint":         {Ambient, []Policy{in("shop", cartTargetRefs+", "+rulesFromWaypoint)}, true},
-		"a denial":                 {Ambient, []Policy{in("shop", "action: DENY, "+rulesFromWeb)}, true},
-		"a dry run":                {Ambient, []Policy{asDryRun(closes)}, true},
-		"and one for everybody":    {Ambient, []Policy{in("shop", `rules: [{}]`), closes}, true},
-		"GET for all at a sidecar": {HasSidecar, []Policy{in("shop", `rules: [{to: [{operation: {methods: [GET]}}]}]`)}, true},
-		"tokens at a sidecar":      {HasSidecar, []Policy{in("shop", `rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`)}, false},
-		"a rule that needs HTTP":   {Ambient, []Policy{in("shop", `rules: [{to: [{operation: {ports: ["80"], methods: [GET]}}]}]`)}, false},
+		"by a condition": {
+			Ambient, []Policy{in("shop", `rules: [{when: [{key: source.namespace, values: [shop]}]}]`)}, false,
+		},
+		"for the namespace":     {Ambient, []Policy{in("shop", rulesFromWaypoint)}, false},
+		"for the mesh":          {Ambient, []Policy{in("istio-system", rulesFromWaypoint)}, false},
+		"for another namespace": {Ambient, []Policy{in("web", rulesFromWaypoint)}, true},
+		"for other pods": {
+			Ambient, []Policy{in("shop", `selector: {matchLabels: {app: cart, team: web}}`)}, true,
+		},
+		"for the waypoint":      {Ambient, []Policy{in("shop", cartTargetRefs+", "+rulesFromWaypoint)}, true},
+		"a denial":              {Ambient, []Policy{in("shop", "action: DENY, "+rulesFromWeb)}, true},
+		"a dry run":             {Ambient, []Policy{asDryRun(closes)}, true},
+		"and one for everybody": {Ambient, []Policy{in("shop", `rules: [{}]`), closes}, true},
+		"GET for all at a sidecar": {
+			HasSidecar, []Policy{in("shop", `rules: [{to: [{operation: {methods: [GET]}}]}]`)}, true,
+		},
+		"tokens at a sidecar": {
+			HasSidecar, []Policy{in("shop", `rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`)}, false,
+		},
+		"a rule that needs HTTP": {
+			Ambient, []Policy{in("shop", `rules: [{to: [{operation: {ports: ["80"], methods: [GET]}}]}]`)}, false,
+		},
 	} {
 		m := newShopMesh("cart")
 		m.Workloads[0].Mode, m.Policies = c.mode, c.policies
@@ -204,8 +241,14 @@ func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 		want    string
 	}{
 		{Newest, Ambient, cart(`rules: [{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}]`), behind},
-		{Newest, Ambient, cart(`rules: [{from: [{source: {namespaces: [shop]}}], ` + withHTTP + `}]`), l7 + "waypoint-denied@rules " + behind},
-		{Newest, Ambient, cart(`action: DENY, rules: [{from: [{source: {namespaces: [web]}}], ` + withHTTP + `}]`), l7 + hidden + behind},
+		{
+			Newest, Ambient, cart(`rules: [{from: [{source: {namespaces: [shop]}}], ` + withHTTP + `}]`),
+			l7 + "waypoint-denied@rules " + behind,
+		},
+		{
+			Newest, Ambient, cart(`action: DENY, rules: [{from: [{source: {namespaces: [web]}}], ` + withHTTP + `}]`),
+			l7 + hidden + behind,
+		},
 		{Newest, HasSidecar, cart("action: DENY, " + rulesFromWeb), behind},
 		{Newest, Ambient, cart("action: AUDIT, " + rulesFromWeb), "action-at-ztunnel@action " + behind},
 		{Newest, Ambient, cart("action: CUSTOM, " + rulesFromWeb), "action-at-ztunnel@action " + behind},
@@ -222,7 +265,8 @@ func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 
 // An ALLOW policy for other clients does not shut out the waypoint if, at each of its pods, another one lets the waypoint in.
 func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
-	cart, db := parsePolicy(t, "shop", cartSelector+", "+rulesFromWaypoint), parsePolicy(t, "shop", `selector: {matchLabels: {app: db}}, `+rulesFromWaypoint)
+	cart, db := parsePolicy(t, "shop", cartSelector+", "+rulesFromWaypoint),
+		parsePolicy(t, "shop", `selector: {matchLabels: {app: db}}, `+rulesFromWaypoint)
 	for name, c := range map[string]struct {
 		policies []Policy
 		denied   bool
@@ -236,7 +280,8 @@ func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
 	} {
 		m := newShopMesh("cart", "db")
 		m.Policies = c.policies
-		got := formatTraps(queryEnforcement(t, m, parsePolicy(t, "shop", `selector: {matchLabels: {team: shop}}, `+rulesFromWeb)))
+		got := formatTraps(queryEnforcement(t, m,
+			parsePolicy(t, "shop", `selector: {matchLabels: {team: shop}}, `+rulesFromWeb)))
 		if strings.Contains(got, "waypoint-denied") != c.denied {
 			t.Errorf("%s: %q", name, got)
 		}
@@ -258,7 +303,8 @@ func TestTrapTextAbbreviatesServiceList(t *testing.T) {
 		{backwards, `selector: {matchLabels: {team: shop}}, rules: [{}]`, four + "goes through"},
 		{wide, `rules: [{}]`, four + "and 2 more goes through"},
 	} {
-		if e := queryEnforcement(t, c.mesh, parsePolicy(t, "shop", c.fields)); len(e.Traps) != 1 || !strings.HasPrefix(e.Traps[0].Text, c.want) {
+		if e := queryEnforcement(t, c.mesh, parsePolicy(t, "shop", c.fields)); len(e.Traps) != 1 ||
+			!strings.HasPrefix(e.Traps[0].Text, c.want) {
 			t.Errorf("%s:\n%swant %s", c.fields, formatEnforcement(e), c.want)
 		}
 	}
@@ -271,7 +317,8 @@ func TestTrapsLimitedToFourServices(t *testing.T) {
 	for i := 1; i < len(m.Services); i++ {
 		m.Services[i].Ports = []Port{{3306, false}}
 	}
-	e := queryEnforcement(t, m, parsePolicy(t, "shop", waypointTargetRefs+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
+	e := queryEnforcement(t, m,
+		parsePolicy(t, "shop", waypointTargetRefs+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
 	if len(e.Traps) != 8 {
 		t.Fatal(formatEnforcement(e))
 	}

@@ -14,7 +14,8 @@ func (t *ruleTranslator) expandPrincipalAliases(principals []string) []string {
 	var out []string
 	for _, p := range principals {
 		td, rest, _ := strings.Cut(p, "/")
-		if strings.Count(p, "/") != 4 || td == "*" || td != defaultTrustDomain && !matchesAnyTrustDomain(td, t.target.TrustDomains) {
+		if strings.Count(p, "/") != 4 || td == "*" ||
+			td != defaultTrustDomain && !matchesAnyTrustDomain(td, t.target.TrustDomains) {
 			out = append(out, p)
 			continue
 		}
@@ -56,7 +57,8 @@ func (t *ruleTranslator) expandTrustDomains(domains []string) []string {
 // overlapsAny tells whether a trust domain is one of the list. Either side may have a wildcard at one end.
 func matchesAnyTrustDomain(td string, list []string) bool {
 	return slices.ContainsFunc(list, func(s string) bool {
-		return td == s || s == "*" || matchesPrefixPattern(td, s) || matchesPrefixPattern(s, td) || matchesSuffixPattern(td, s) || matchesSuffixPattern(s, td)
+		return td == s || s == "*" || matchesPrefixPattern(td, s) || matchesPrefixPattern(s, td) ||
+			matchesSuffixPattern(td, s) || matchesSuffixPattern(s, td)
 	})
 }
 

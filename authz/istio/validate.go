@@ -39,7 +39,8 @@ func validatePolicy(p *Policy, v Version) []error {
 	custom := p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM
 	switch {
 	case custom && len(p.Spec.GetRules()) > 0 && p.Spec.GetProvider().GetName() == "":
-		c.addError("provider.name", errors.New("must not be empty: action CUSTOM requires the name of an extension provider"))
+		c.addError("provider.name",
+			errors.New("must not be empty: action CUSTOM requires the name of an extension provider"))
 	case !custom && p.Spec.GetProvider() != nil:
 		c.addError("provider", fmt.Errorf("only allowed with action CUSTOM, not %s", p.Spec.GetAction()))
 	}
@@ -90,8 +91,9 @@ func (c *validator) checkValues(path string, values []string, check func(string)
 func (c *validator) checkAttachment(p attachablePolicy) {
 	for k, v := range p.GetSelector().GetMatchLabels() {
 		if k == "" || strings.Contains(k+v, "*") {
-			c.addError("selector.matchLabels", fmt.Errorf("invalid label %q: %q: the key must not be empty, and wildcards "+
-				"are not allowed", k, v))
+			c.addError("selector.matchLabels",
+				fmt.Errorf("invalid label %q: %q: the key must not be empty, and wildcards "+
+					"are not allowed", k, v))
 		}
 	}
 	set := 0
@@ -112,7 +114,8 @@ func (c *validator) checkAttachment(p attachablePolicy) {
 			c.addError(path+".name", errors.New("empty"))
 		}
 		if ref.GetNamespace() != "" {
-			c.addError(path+".namespace", fmt.Errorf("remove %q: a policy can only target resources in its own namespace", ref.GetNamespace()))
+			c.addError(path+".namespace",
+				fmt.Errorf("remove %q: a policy can only target resources in its own namespace", ref.GetNamespace()))
 		}
 		switch {
 		case ref.GetKind() == "HTTPRoute" && ref.GetGroup() == gatewayGroup:
@@ -123,8 +126,9 @@ func (c *validator) checkAttachment(p attachablePolicy) {
 				"\"\"), ServiceEntry (%s), Gateway and GatewayClass (%s)",
 				ref.GetKind(), ref.GetGroup(), istioGroup, gatewayGroup))
 		case ref.GetKind() == "GatewayClass" && !c.version.scopesGatewayRefs():
-			c.addError(path+".kind", fmt.Errorf("istiod %s does not support policies that target a GatewayClass; requires "+
-				"1.25 or later", c.version))
+			c.addError(path+".kind",
+				fmt.Errorf("istiod %s does not support policies that target a GatewayClass; requires "+
+					"1.25 or later", c.version))
 		}
 	}
 }
@@ -140,12 +144,16 @@ func (c *validator) checkSource(path string, s *securityv1beta1.Source, custom b
 		identity bool
 	}{
 		{"principals", s.GetPrincipals(), nil, true}, {"notPrincipals", s.GetNotPrincipals(), nil, true},
-		{"requestPrincipals", s.GetRequestPrincipals(), nil, true}, {"notRequestPrincipals", s.GetNotRequestPrincipals(), nil, true},
+		{"requestPrincipals", s.GetRequestPrincipals(), nil, true},
+		{"notRequestPrincipals", s.GetNotRequestPrincipals(), nil, true},
 		{"namespaces", s.GetNamespaces(), nil, true}, {"notNamespaces", s.GetNotNamespaces(), nil, true},
-		{"serviceAccounts", s.GetServiceAccounts(), validateServiceAccount, true}, {"notServiceAccounts", s.GetNotServiceAccounts(), validateServiceAccount, true},
-		{"trustDomains", s.GetTrustDomains(), validateTrustDomain, true}, {"notTrustDomains", s.GetNotTrustDomains(), validateTrustDomain, true},
+		{"serviceAccounts", s.GetServiceAccounts(), validateServiceAccount, true},
+		{"notServiceAccounts", s.GetNotServiceAccounts(), validateServiceAccount, true},
+		{"trustDomains", s.GetTrustDomains(), validateTrustDomain, true},
+		{"notTrustDomains", s.GetNotTrustDomains(), validateTrustDomain, true},
 		{"ipBlocks", s.GetIpBlocks(), validateCIDR, false}, {"notIpBlocks", s.GetNotIpBlocks(), validateCIDR, false},
-		{"remoteIpBlocks", s.GetRemoteIpBlocks(), validateCIDR, false}, {"notRemoteIpBlocks", s.GetNotRemoteIpBlocks(), validateCIDR, false},
+		{"remoteIpBlocks", s.GetRemoteIpBlocks(), validateCIDR, false},
+		{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks(), validateCIDR, false},
 	}
 	empty := true
 	for _, l := range lists {
@@ -162,7 +170,8 @@ func (c *validator) checkSource(path string, s *securityv1beta1.Source, custom b
 		c.addError(path, errors.New("must not be empty; omit `from` to match all clients"))
 	}
 	accounts := len(s.GetServiceAccounts()) + len(s.GetNotServiceAccounts())
-	if accounts > 0 && len(s.GetPrincipals())+len(s.GetNotPrincipals())+len(s.GetNamespaces())+len(s.GetNotNamespaces()) > 0 {
+	if accounts > 0 &&
+		len(s.GetPrincipals())+len(s.GetNotPrincipals())+len(s.GetNamespaces())+len(s.GetNotNamespaces()) > 0 {
 		c.addError(path, errors.New("serviceAccounts cannot be combined with principals or namespaces"))
 	}
 	for _, l := range [][]string{s.GetServiceAccounts(), s.GetNotServiceAccounts()} {
@@ -234,7 +243,8 @@ func (c *validator) valueCheckFor(key string) (func(string) error, error) {
 		return validateCIDR, nil
 	case "destination.port":
 		return validatePort, nil
-	case "source.namespace", "source.principal", "request.auth.principal", "request.auth.audiences", "request.auth.presenter", "connection.sni":
+	case "source.namespace", "source.principal", "request.auth.principal", "request.auth.audiences",
+		"request.auth.presenter", "connection.sni":
 		return nil, nil
 	case "source.serviceAccount":
 		if !c.version.supportsServiceAccounts() {
@@ -333,7 +343,8 @@ func (c *validator) validatePath(v string) error {
 			return fmt.Errorf("invalid path %q: braces are only allowed as {*} or {**}, and must be a whole segment", v)
 		case !isPathTemplate(v):
 		case strict && !pathSegmentRegexp.MatchString(segment):
-			return fmt.Errorf("invalid path template %q: segment %q is empty or contains a reserved character such as *", v, segment)
+			return fmt.Errorf(
+				"invalid path template %q: segment %q is empty or contains a reserved character such as *", v, segment)
 		case strings.Contains(segment, "*"):
 			return fmt.Errorf("invalid path %q: a bare * cannot be combined with {*} or {**}", v)
 		}

@@ -31,28 +31,67 @@ func TestValidateRules(t *testing.T) {
 		{V124, `from: [{source: {namespaces: [a]}}]`, ""},
 		{V127, `from: [{source: {trustDomains: [a]}}]`, noTrustHere},
 		{V127, `from: [{source: {notTrustDomains: [a]}}]`, noTrustHere},
-		{V127, `when: [{key: source.trustDomain, values: [a]}]`, `when[0].key: unknown attribute "source.trustDomain" in istiod 1.27.0; requires 1.30.2 or later`},
+		{
+			V127, `when: [{key: source.trustDomain, values: [a]}]`,
+			`when[0].key: unknown attribute "source.trustDomain" in istiod 1.27.0; requires 1.30.2 or later`,
+		},
 
 		{Newest, `from: [{source: {trustDomains: ["*a", "a*"]}}]`, ""},
-		{Newest, `from: [{source: {trustDomains: ["*a*"]}}]`, `from[0].source.trustDomains: invalid value "*a*"` + wildcard},
-		{Newest, `from: [{source: {trustDomains: ["a*b"]}}]`, `from[0].source.trustDomains: invalid value "a*b"` + wildcard},
+		{
+			Newest, `from: [{source: {trustDomains: ["*a*"]}}]`,
+			`from[0].source.trustDomains: invalid value "*a*"` + wildcard,
+		},
+		{
+			Newest, `from: [{source: {trustDomains: ["a*b"]}}]`,
+			`from[0].source.trustDomains: invalid value "a*b"` + wildcard,
+		},
 
 		{Newest, `from: [{source: {serviceAccounts: [a/b, ` + long + `]}}]`, ""},
-		{Newest, `from: [{source: {serviceAccounts: [a` + long + `]}}]`, `from[0].source.serviceAccounts: "a` + long + `" is longer than 320 characters`},
-		{Newest, `from: [{source: {serviceAccounts: [/b]}}]`, `from[0].source.serviceAccounts: invalid service account "/b"` + noAccount},
-		{Newest, `from: [{source: {serviceAccounts: [a/]}}]`, `from[0].source.serviceAccounts: invalid service account "a/"` + noAccount},
-		{Newest, `from: [{source: {serviceAccounts: [a/b/c]}}]`, `from[0].source.serviceAccounts: invalid service account "a/b/c"` + noAccount},
+		{
+			Newest, `from: [{source: {serviceAccounts: [a` + long + `]}}]`,
+			`from[0].source.serviceAccounts: "a` + long + `" is longer than 320 characters`,
+		},
+		{
+			Newest, `from: [{source: {serviceAccounts: [/b]}}]`,
+			`from[0].source.serviceAccounts: invalid service account "/b"` + noAccount,
+		},
+		{
+			Newest, `from: [{source: {serviceAccounts: [a/]}}]`,
+			`from[0].source.serviceAccounts: invalid service account "a/"` + noAccount,
+		},
+		{
+			Newest, `from: [{source: {serviceAccounts: [a/b/c]}}]`,
+			`from[0].source.serviceAccounts: invalid service account "a/b/c"` + noAccount,
+		},
 		{Newest, `when: [{key: source.serviceAccount, values: ` + accounts(16) + `}]`, ""},
-		{Newest, `when: [{key: source.serviceAccount, values: ` + accounts(17) + `}]`, "when[0].values: too many service accounts (17): at most 16 are allowed"},
-		{Newest, `when: [{key: source.serviceAccount, notValues: ` + accounts(17) + `}]`, "when[0].notValues: too many service accounts (17): at most 16 are allowed"},
+		{
+			Newest, `when: [{key: source.serviceAccount, values: ` + accounts(17) + `}]`,
+			"when[0].values: too many service accounts (17): at most 16 are allowed",
+		},
+		{
+			Newest, `when: [{key: source.serviceAccount, notValues: ` + accounts(17) + `}]`,
+			"when[0].notValues: too many service accounts (17): at most 16 are allowed",
+		},
 
 		{Newest, `when: [{key: nothing}]`, `when[0].key: unknown attribute "nothing"`},
-		{Newest, `when: [{key: destination.port, values: [http]}]`, `when[0].values: invalid port "http": must be between 0 and 65535`},
+		{
+			Newest, `when: [{key: destination.port, values: [http]}]`,
+			`when[0].values: invalid port "http": must be between 0 and 65535`,
+		},
 		{Newest, `when: [{key: connection.sni, notValues: [""]}]`, "when[0].notValues: values must not be empty"},
 		{Newest, `when: [{key: "request.headers[a]", values: [b]}]`, ""},
-		{Newest, `when: [{key: "request.headers[]", values: [b]}]`, `when[0].key: invalid key "request.headers[]"` + brackets},
-		{Newest, `when: [{key: "request.headers[name", values: [b]}]`, `when[0].key: invalid key "request.headers[name"` + brackets},
-		{Newest, `when: [{key: "request.headers.name]", values: [b]}]`, `when[0].key: invalid key "request.headers.name]"` + brackets},
+		{
+			Newest, `when: [{key: "request.headers[]", values: [b]}]`,
+			`when[0].key: invalid key "request.headers[]"` + brackets,
+		},
+		{
+			Newest, `when: [{key: "request.headers[name", values: [b]}]`,
+			`when[0].key: invalid key "request.headers[name"` + brackets,
+		},
+		{
+			Newest, `when: [{key: "request.headers.name]", values: [b]}]`,
+			`when[0].key: invalid key "request.headers.name]"` + brackets,
+		},
 	} {
 		p := parsePolicy(t, "default", `rules: [{`+c.rule+`}]`)
 		if err := p.Validate(c.version); errorWithoutPrefix(err, "AuthorizationPolicy default/p: rules[0].") != c.want {
@@ -68,7 +107,8 @@ func TestValidateAgreesWithCompile(t *testing.T) {
 	for want, p := range map[string]Policy{
 		"":               parsePolicy(t, "default", helloworldTargetRefs+`, action: CUSTOM`), // without rules nobody is asked
 		"rules[0]: null": null,
-		"targetRefs: only one of selector, targetRef and targetRefs may be set": parsePolicy(t, "default", helloworldTargetRefs+`, selector: {}, rules: [{to: [{}]}]`),
+		"targetRefs: only one of selector, targetRef and targetRefs may be set": parsePolicy(t, "default",
+			helloworldTargetRefs+`, selector: {}, rules: [{to: [{}]}]`),
 	} {
 		_, err := Compile([]Policy{p}, helloworldTarget)
 		for _, err := range []error{err, p.Validate(Newest)} {
@@ -82,7 +122,8 @@ func TestValidateAgreesWithCompile(t *testing.T) {
 // Action CUSTOM is decided before anybody is authenticated: of a source it has the addresses alone.
 func TestCustomActionRejectsIdentityFields(t *testing.T) {
 	for field, accepted := range map[string]bool{
-		"principals": false, "notPrincipals": false, "requestPrincipals": false, "notRequestPrincipals": false, "namespaces": false, "notNamespaces": false,
+		"principals": false, "notPrincipals": false, "requestPrincipals": false, "notRequestPrincipals": false,
+		"namespaces": false, "notNamespaces": false,
 		"serviceAccounts": false, "notServiceAccounts": false, "trustDomains": false, "notTrustDomains": false,
 		"ipBlocks": true, "notIpBlocks": true, "remoteIpBlocks": true, "notRemoteIpBlocks": true,
 	} {
@@ -90,8 +131,10 @@ func TestCustomActionRejectsIdentityFields(t *testing.T) {
 		if accepted {
 			want = ""
 		}
-		p := parsePolicy(t, "default", fmt.Sprintf(`action: CUSTOM, provider: {name: opa}, rules: [{from: [{source: {%s: [10.0.0.1]}}]}]`, field))
-		if err := p.Validate(Newest); errorWithoutPrefix(err, "AuthorizationPolicy default/p: rules[0].from[0].source.") != want {
+		p := parsePolicy(t, "default",
+			fmt.Sprintf(`action: CUSTOM, provider: {name: opa}, rules: [{from: [{source: {%s: [10.0.0.1]}}]}]`, field))
+		if err := p.Validate(Newest); errorWithoutPrefix(err,
+			"AuthorizationPolicy default/p: rules[0].from[0].source.") != want {
 			t.Errorf("%s: %v, want %q", field, err, want)
 		}
 	}
@@ -100,7 +143,8 @@ func TestCustomActionRejectsIdentityFields(t *testing.T) {
 // An action is a number in a message, and may be one that nobody knows.
 func TestValidateRejectsUnknownAction(t *testing.T) {
 	p := parsePolicy(t, "default", "action: 9")
-	if err := p.Validate(Newest); err == nil || !strings.HasSuffix(err.Error(), ": action: invalid value 9: must be ALLOW, DENY, AUDIT or CUSTOM") {
+	if err := p.Validate(Newest); err == nil ||
+		!strings.HasSuffix(err.Error(), ": action: invalid value 9: must be ALLOW, DENY, AUDIT or CUSTOM") {
 		t.Error(err)
 	}
 }

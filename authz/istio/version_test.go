@@ -4,8 +4,10 @@ import "testing"
 
 func TestParseVersion(t *testing.T) {
 	for s, want := range map[string]Version{
-		"": Newest, "1.24": V124, "1.24.0": V124, "v1.27": V127, "1.27.3": newVersion(27, 3), "1.29.1-distroless": newVersion(29, 1),
-		"1.31.0-rc.0": newVersion(31, 0), "1.32.0": V132, "1.32.1": newVersion(32, 1), "1.32.9": V132, "1.40.2": V132,
+		"": Newest, "1.24": V124, "1.24.0": V124, "v1.27": V127, "1.27.3": newVersion(27, 3),
+		"1.29.1-distroless": newVersion(29, 1),
+		"1.31.0-rc.0":       newVersion(31, 0), "1.32.0": V132, "1.32.1": newVersion(32, 1),
+		"1.32.9": V132, "1.40.2": V132,
 		"1.28.300": newVersion(28, 255), "1.300": V132,
 	} {
 		if got, err := ParseVersion(s); err != nil || got != want {
@@ -28,7 +30,8 @@ func TestParseVersion(t *testing.T) {
 // A release that is not known yet is named, so that nobody takes the answer for that release's.
 func TestTakenAs(t *testing.T) {
 	for s, want := range map[string]string{
-		"": "", "1.27": "", "1.32": "", "1.32.0": "", "v1.32.1-distroless": "", "1.32.2": "1.32", "1.33": "1.32", "v1.40.2": "1.32", "latest": "",
+		"": "", "1.27": "", "1.32": "", "1.32.0": "", "v1.32.1-distroless": "", "1.32.2": "1.32", "1.33": "1.32",
+		"v1.40.2": "1.32", "latest": "",
 	} {
 		if got, ok := TakenAs(s); got != want && ok || ok != (want != "") {
 			t.Errorf("%q: taken as %q, %v, want %q", s, got, ok, want)

@@ -63,7 +63,8 @@ func (t *Target) ztunnelExclusionReason(p *Policy) string {
 func reduceRuleForZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securityv1beta1.Rule, reason string) {
 	e := effectAtZtunnel(r, allow)
 	if lost := slices.Concat(e.httpFields, e.droppedFields); len(lost) > 0 {
-		reason = "ztunnel cannot evaluate " + strings.Join(lost, ", ") + ", so the rule is enforced without that condition"
+		reason = "ztunnel cannot evaluate " + strings.Join(lost, ", ") +
+			", so the rule is enforced without that condition"
 		if e.neverMatches {
 			reason = "ztunnel cannot evaluate " + strings.Join(lost, ", ") + ", so the rule matches nothing"
 		}
@@ -74,7 +75,9 @@ func reduceRuleForZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securit
 	reduced = &securityv1beta1.Rule{When: r.GetWhen()}
 	for _, to := range r.GetTo() {
 		if o := to.GetOperation(); len(o.GetPorts())+len(o.GetNotPorts()) > 0 { // one without anything left matches nothing
-			reduced.To = append(reduced.To, &securityv1beta1.Rule_To{Operation: &securityv1beta1.Operation{Ports: o.GetPorts(), NotPorts: o.GetNotPorts()}})
+			reduced.To = append(reduced.To, &securityv1beta1.Rule_To{
+				Operation: &securityv1beta1.Operation{Ports: o.GetPorts(), NotPorts: o.GetNotPorts()},
+			})
 		}
 	}
 	for _, from := range r.GetFrom() {

@@ -28,7 +28,8 @@ func effectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelEffect {
 	tos, froms := 0, 0
 	for i, to := range r.GetTo() {
 		o := to.GetOperation()
-		e.httpFields = append(e.httpFields, nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationLists(o))...)
+		e.httpFields = append(e.httpFields,
+			nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationLists(o))...)
 		if len(o.GetPorts())+len(o.GetNotPorts()) > 0 {
 			tos++
 		}
@@ -36,8 +37,12 @@ func effectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelEffect {
 	for i, from := range r.GetFrom() {
 		s := from.GetSource()
 		path := fmt.Sprintf("from[%d].source.", i)
-		e.httpFields = append(e.httpFields, nonEmptyFields(path, append(jwtSourceLists(s), namedList{"remoteIpBlocks", s.GetRemoteIpBlocks()}, namedList{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
-		e.droppedFields = append(e.droppedFields, nonEmptyFields(path, []namedList{{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()}})...)
+		e.httpFields = append(e.httpFields, nonEmptyFields(path,
+			append(jwtSourceLists(s), namedList{"remoteIpBlocks", s.GetRemoteIpBlocks()},
+				namedList{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
+		e.droppedFields = append(e.droppedFields, nonEmptyFields(path, []namedList{
+			{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()},
+		})...)
 		if len(nonEmptyFields("", l4SourceLists(s))) > 0 {
 			froms++
 		}
@@ -74,21 +79,26 @@ func nonEmptyFields(path string, lists []namedList) (out []string) {
 // operationLists are what needs HTTP in an operation.
 func httpOperationLists(o *securityv1beta1.Operation) []namedList {
 	return []namedList{
-		{"hosts", o.GetHosts()}, {"notHosts", o.GetNotHosts()}, {"methods", o.GetMethods()}, {"notMethods", o.GetNotMethods()},
+		{"hosts", o.GetHosts()}, {"notHosts", o.GetNotHosts()}, {"methods", o.GetMethods()},
+		{"notMethods", o.GetNotMethods()},
 		{"paths", o.GetPaths()}, {"notPaths", o.GetNotPaths()},
 	}
 }
 
 // tokenLists are what needs HTTP in a source.
 func jwtSourceLists(s *securityv1beta1.Source) []namedList {
-	return []namedList{{"requestPrincipals", s.GetRequestPrincipals()}, {"notRequestPrincipals", s.GetNotRequestPrincipals()}}
+	return []namedList{
+		{"requestPrincipals", s.GetRequestPrincipals()}, {"notRequestPrincipals", s.GetNotRequestPrincipals()},
+	}
 }
 
 // clientLists are what a ztunnel looks at in a source: who the client of the connection is.
 func l4SourceLists(s *securityv1beta1.Source) []namedList {
 	return []namedList{
-		{"principals", s.GetPrincipals()}, {"notPrincipals", s.GetNotPrincipals()}, {"namespaces", s.GetNamespaces()}, {"notNamespaces", s.GetNotNamespaces()},
-		{"serviceAccounts", s.GetServiceAccounts()}, {"notServiceAccounts", s.GetNotServiceAccounts()}, {"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()},
+		{"principals", s.GetPrincipals()}, {"notPrincipals", s.GetNotPrincipals()}, {"namespaces", s.GetNamespaces()},
+		{"notNamespaces", s.GetNotNamespaces()},
+		{"serviceAccounts", s.GetServiceAccounts()}, {"notServiceAccounts", s.GetNotServiceAccounts()},
+		{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()},
 	}
 }
 
@@ -125,7 +135,8 @@ func clientFields(r *securityv1beta1.Rule) (out []string) {
 func ipFields(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
 		s := from.GetSource()
-		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), []namedList{{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()}})...)
+		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i),
+			[]namedList{{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()}})...)
 	}
 	for i, w := range r.GetWhen() {
 		if w.GetKey() == "source.ip" {
@@ -241,7 +252,8 @@ func (e *enforcementQuery) checkRuleValues() {
 		}
 		for j, w := range r.GetWhen() {
 			if w.GetKey() == "source.principal" {
-				e.checkPrincipalFormat(fmt.Sprintf("%swhen[%d]", path, j), slices.Concat(w.GetValues(), w.GetNotValues()))
+				e.checkPrincipalFormat(fmt.Sprintf("%swhen[%d]", path, j),
+					slices.Concat(w.GetValues(), w.GetNotValues()))
 			}
 		}
 		if fields := ipFields(r); atWaypoint && len(fields) > 0 {

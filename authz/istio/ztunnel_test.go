@@ -38,7 +38,9 @@ func TestMayMatchGateway(t *testing.T) {
 		{`from: [{source: {notServiceAccounts: [shop/waypoint]}}]`, false, false},
 		{`from: [{source: {ipBlocks: [10.0.0.0/8]}}]`, true, false},
 		{`from: [{source: {requestPrincipals: ["*"]}}]`, false, false}, // of which a ztunnel leaves nothing
-		{`when: [{key: source.namespace, values: [shop]}, {key: source.principal, notValues: [cluster.local/ns/shop/sa/web]}]`, true, true},
+		{
+			`when: [{key: source.namespace, values: [shop]}, {key: source.principal, notValues: [cluster.local/ns/shop/sa/web]}]`, true, true,
+		},
 		{`when: [{key: source.namespace, notValues: [shop]}]`, false, false},
 		{`when: [{key: source.namespace, values: [web]}]`, false, false},
 		{`when: [{key: source.principal, values: [cluster.local/ns/shop/sa/web]}]`, false, false},
@@ -54,7 +56,8 @@ func TestMayMatchGateway(t *testing.T) {
 		if err := protojson.Unmarshal(text, rule); err != nil {
 			t.Fatal(err)
 		}
-		if allow, deny := mayMatchGateway(rule, "shop", waypoint, true), mayMatchGateway(rule, "shop", waypoint, false); allow != c.allow || deny != c.deny {
+		if allow, deny := mayMatchGateway(rule, "shop", waypoint, true),
+			mayMatchGateway(rule, "shop", waypoint, false); allow != c.allow || deny != c.deny {
 			t.Errorf("%s: in an ALLOW %t, in a DENY %t", c.rule, allow, deny)
 		}
 	}

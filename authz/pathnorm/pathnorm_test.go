@@ -122,8 +122,10 @@ func TestNormalizedPathDoesNotAllocate(t *testing.T) {
 // Observed on Envoy 1.40: an escaped slash is no slash, and an escaped semicolon no semicolon.
 func TestStripParameters(t *testing.T) {
 	for path, want := range map[string]string{
-		"/a/b": "/a/b", "/hello;x=1": "/hello", "/a;1/b;2": "/a/b", "/a;x=/b": "/a/b", "/a/b/;x": "/a/b/", "/a/;x/b": "/a//b", "/;x/a": "//a",
-		"/a;x%2fy/b": "/a/b", "/a%3bx/b": "/a%3bx/b", "/;a;b/a;;/b": "//a/b", ";": "", "": "", "/a;": "/a", "/a;/": "/a/",
+		"/a/b": "/a/b", "/hello;x=1": "/hello", "/a;1/b;2": "/a/b", "/a;x=/b": "/a/b", "/a/b/;x": "/a/b/",
+		"/a/;x/b": "/a//b", "/;x/a": "//a",
+		"/a;x%2fy/b": "/a/b", "/a%3bx/b": "/a%3bx/b", "/;a;b/a;;/b": "//a/b", ";": "", "": "",
+		"/a;": "/a", "/a;/": "/a/",
 	} {
 		if got := StripParameters(path); got != want {
 			t.Errorf("%s: %q, want %q", path, got, want)

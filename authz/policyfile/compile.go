@@ -41,7 +41,8 @@ func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 			return nil, stripErrorTypes(set.LocateErrors(err))
 		}
 		for _, n := range rules.Notes {
-			o.logger().Info("policy is not enforced exactly as written", slog.String("policy", n.Namespace+"/"+n.Name), slog.String("note", n.Text))
+			o.logger().Info("policy is not enforced exactly as written", slog.String("policy", n.Namespace+"/"+n.Name),
+				slog.String("note", n.Text))
 		}
 		part, err := rules.Chain()
 		if err != nil {
@@ -50,7 +51,8 @@ func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 		chain = append(chain, part...)
 	}
 	if len(chain) == 0 {
-		return nil, fmt.Errorf("none of the %d policies applies to %s", len(set.Policies), manifest.ObjectName(target.Object))
+		return nil, fmt.Errorf("none of the %d policies applies to %s", len(set.Policies),
+			manifest.ObjectName(target.Object))
 	}
 	chain.UsePeerIdentity()
 	o.logUnenforcedSettings(set)
@@ -64,14 +66,17 @@ func (o *Options) logUnenforcedSettings(set *manifest.Set) {
 			"their claims with Options.Claims", slog.Int("objects", n))
 	}
 	if mode := set.PathNormalization(); mode != "BASE" {
-		o.logger().Info("MeshConfig sets pathNormalization; set the same mode in the middleware's Options.Paths", slog.String("mode", mode))
+		o.logger().Info("MeshConfig sets pathNormalization; set the same mode in the middleware's Options.Paths",
+			slog.String("mode", mode))
 	}
 }
 
 // target finds the Service that the program stands for.
 func (o *Options) serviceTarget(set *manifest.Set) (manifest.Target, error) {
 	choice := manifest.TargetOptions{For: o.For}
-	if choice.For == "" && !slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool { return len(manifest.TargetRefs(&p.Policy)) > 0 }) {
+	if choice.For == "" && !slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
+		return len(manifest.TargetRefs(&p.Policy)) > 0
+	}) {
 		namespace, err := inferNamespace(set)
 		if err != nil {
 			return manifest.Target{}, err
@@ -80,7 +85,8 @@ func (o *Options) serviceTarget(set *manifest.Set) (manifest.Target, error) {
 	}
 	target, err := set.Target(choice)
 	if err != nil {
-		return target, errors.New(strings.NewReplacer("--for", "Options.For", "--waypoint", "Options.For with a Gateway").Replace(err.Error()))
+		return target, errors.New(strings.NewReplacer("--for", "Options.For", "--waypoint",
+			"Options.For with a Gateway").Replace(err.Error()))
 	}
 	return target, nil
 }
@@ -108,7 +114,9 @@ func inferNamespace(set *manifest.Set) (string, error) {
 func (o *Options) sidecarTarget(set *manifest.Set, target manifest.Target) (istio.Target, error) {
 	t := target.Target
 	t.Gateway, t.Objects = istio.Object{}, nil
-	t.Workload = &istio.Workload{Namespace: target.Object.Namespace, Name: target.Object.Name, Labels: o.Labels, Mode: istio.HasSidecar}
+	t.Workload = &istio.Workload{
+		Namespace: target.Object.Namespace, Name: target.Object.Name, Labels: o.Labels, Mode: istio.HasSidecar,
+	}
 	if o.Labels != nil {
 		return t, nil
 	}

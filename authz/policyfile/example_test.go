@@ -72,7 +72,8 @@ func ExampleOptions_Watch() {
 	defer func() { _ = os.RemoveAll(dir) }()
 	save := func(text string) { // by a rename, so that the file is never seen empty
 		draft := filepath.Join(dir, "cart.draft")
-		if err := errors.Join(os.WriteFile(draft, []byte(text), 0o600), os.Rename(draft, filepath.Join(dir, "cart.yaml"))); err != nil {
+		if err := errors.Join(os.WriteFile(draft, []byte(text), 0o600),
+			os.Rename(draft, filepath.Join(dir, "cart.yaml"))); err != nil {
 			fmt.Println(err)
 		}
 	}

@@ -112,7 +112,8 @@ func (r *fileReader) addDir(name string, depth int) {
 }
 
 func isManifest(name string) bool {
-	return slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(name)) && name != "kustomization.yaml" && name != "kustomization.yml"
+	return slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(name)) && name != "kustomization.yaml" &&
+		name != "kustomization.yml"
 }
 
 func (r *fileReader) addFile(name string, info fs.FileInfo, inDir bool) {

@@ -19,7 +19,8 @@ import (
 var discardLogger = slog.New(slog.DiscardHandler)
 
 func policyYAML(namespace, name, spec string) string {
-	return fmt.Sprintf("apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: %s, namespace: %s}\nspec: %s\n---\n", name, namespace, spec)
+	return fmt.Sprintf("apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: %s, "+
+		"namespace: %s}\nspec: %s\n---\n", name, namespace, spec)
 }
 
 func newGetRequest(path string) *authz.Request {
@@ -31,12 +32,15 @@ const cartTargetRefs = `targetRefs: [{kind: Service, group: "", name: cart}]`
 // Which of a folder's policies are for the program, and what is an error.
 func TestPolicySelection(t *testing.T) {
 	cart := policyYAML("shop", "cart", `{`+cartTargetRefs+`, rules: [{to: [{operation: {paths: [/cart, /both]}}]}]}`)
-	reviews := policyYAML("shop", "reviews", `{targetRefs: [{kind: Service, group: "", name: reviews}], rules: [{to: [{operation: {paths: [/reviews]}}]}]}`)
+	reviews := policyYAML("shop", "reviews",
+		`{targetRefs: [{kind: Service, group: "", name: reviews}], rules: [{to: [{operation: {paths: [/reviews]}}]}]}`)
 	namespaceWide := policyYAML("shop", "wide", `{rules: [{to: [{operation: {paths: [/wide, /both]}}]}]}`)
 	ofPods := func(app string) string {
-		return policyYAML("shop", "pods-"+app, `{selector: {matchLabels: {app: `+app+`}}, rules: [{to: [{operation: {paths: [/`+app+`]}}]}]}`)
+		return policyYAML("shop", "pods-"+app,
+			`{selector: {matchLabels: {app: `+app+`}}, rules: [{to: [{operation: {paths: [/`+app+`]}}]}]}`)
 	}
-	deny := policyYAML("istio-system", "mesh", `{action: DENY, rules: [{to: [{operation: {paths: ["/wide/*", /cart/x]}}]}]}`)
+	deny := policyYAML("istio-system", "mesh",
+		`{action: DENY, rules: [{to: [{operation: {paths: ["/wide/*", /cart/x]}}]}]}`)
 	for _, c := range []struct {
 		name    string
 		files   string
@@ -47,16 +51,31 @@ func TestPolicySelection(t *testing.T) {
 		{"the only Service", cart, policyfile.Options{}, "/cart /both", ""},
 		{"two Services", cart + reviews, policyfile.Options{}, "", "Options.For"},
 		{"one of two", cart + reviews, policyfile.Options{For: "Service/shop/reviews"}, "/reviews", ""},
-		{"another Service", cart, policyfile.Options{For: "Service/shop/orders"}, "", "none of the 1 policies applies to Service/shop/orders"},
+		{
+			"another Service", cart, policyfile.Options{For: "Service/shop/orders"}, "",
+			"none of the 1 policies applies to Service/shop/orders",
+		},
 		{"a whole namespace", namespaceWide, policyfile.Options{}, "/wide /both", ""},
 		{"a Service, and its namespace", cart + namespaceWide, policyfile.Options{}, "/both", ""},
 		{"the whole mesh", namespaceWide + deny, policyfile.Options{}, "/wide /both", ""},
-		{"two namespaces", namespaceWide + policyYAML("web", "x", "{}"), policyfile.Options{}, "", "several namespaces (shop, web)"},
+		{
+			"two namespaces", namespaceWide + policyYAML("web", "x", "{}"), policyfile.Options{}, "",
+			"several namespaces (shop, web)",
+		},
 		{"pods by their labels", ofPods("cart"), policyfile.Options{}, "/cart", ""},
 		{"different pods", ofPods("cart") + ofPods("reviews"), policyfile.Options{}, "", "Options.Labels"},
-		{"one kind of pods", ofPods("cart") + ofPods("reviews"), policyfile.Options{Labels: map[string]string{"app": "reviews"}}, "/reviews", ""},
-		{"a selector that may be for others", ofPods("cart"), policyfile.Options{For: "Service/shop/orders"}, "", "Options.Labels"},
-		{"no policy", "apiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec: {}\n", policyfile.Options{}, "", "no AuthorizationPolicy"},
+		{
+			"one kind of pods", ofPods("cart") + ofPods("reviews"),
+			policyfile.Options{Labels: map[string]string{"app": "reviews"}}, "/reviews", "",
+		},
+		{
+			"a selector that may be for others", ofPods("cart"), policyfile.Options{For: "Service/shop/orders"}, "",
+			"Options.Labels",
+		},
+		{
+			"no policy", "apiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec: {}\n", policyfile.Options{}, "",
+			"no AuthorizationPolicy",
+		},
 		{"a mistake", strings.Replace(cart, "paths", "path", 1), policyfile.Options{}, "", "p.yaml:4"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -132,7 +151,9 @@ func TestWatchConfigMap(t *testing.T) {
 		t.Fatal(err)
 	}
 	changes := make(chan error)
-	w, err := policyfile.Options{Every: 5 * time.Millisecond, Log: discardLogger, Changed: func(err error) { changes <- err }}.Watch(dir)
+	w, err := policyfile.Options{
+		Every: 5 * time.Millisecond, Log: discardLogger, Changed: func(err error) { changes <- err },
+	}.Watch(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -77,14 +77,18 @@ func TestRequestSetters(t *testing.T) {
 		change         func(*authz.Request) error
 		allowed, fails bool
 	}{
-		"unchanged":        {func(*authz.Request) error { return nil }, true, false},
-		"without a scheme": {func(r *authz.Request) error { return r.SetIdentity("cluster.local/ns/web/sa/y") }, true, false},
+		"unchanged": {func(*authz.Request) error { return nil }, true, false},
+		"without a scheme": {
+			func(r *authz.Request) error { return r.SetIdentity("cluster.local/ns/web/sa/y") }, true, false,
+		},
 		"another identity": {func(r *authz.Request) error { return r.SetIdentity(guestID) }, false, false},
 		"no identity":      {func(r *authz.Request) error { return r.SetIdentity("") }, false, false},
 		"invalid identity": {func(r *authz.Request) error { return r.SetIdentity(webID + "/../y") }, false, true},
 		"no token":         {func(r *authz.Request) error { return r.SetClaims(nil) }, false, false},
-		"invalid claims":   {func(r *authz.Request) error { return r.SetClaims(map[string]any{"a": t.Log}) }, false, true},
-		"no headers":       {func(r *authz.Request) error { r.SetHeaders(nil); return nil }, false, false},
+		"invalid claims": {
+			func(r *authz.Request) error { return r.SetClaims(map[string]any{"a": t.Log}) }, false, true,
+		},
+		"no headers": {func(r *authz.Request) error { r.SetHeaders(nil); return nil }, false, false},
 	} {
 		r := &authz.Request{HTTP: true, Method: "GET", Path: "/"}
 		r.SetHeaders(http.Header{"X-Team": {"ops"}})
@@ -125,7 +129,8 @@ func TestDryRunPredictsEnforcement(t *testing.T) {
 			httpauthz.Options{Log: slog.New(slog.NewTextHandler(&log, nil))}.
 				Middleware(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), chain).
 				ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), method, "/", nil))
-			if strings.Contains(log.String(), "would be denied") != (now && !want) || (response.Code == http.StatusOK) != now {
+			if strings.Contains(log.String(), "would be denied") != (now && !want) ||
+				(response.Code == http.StatusOK) != now {
 				t.Errorf("%q, %s: status %d, log %q", dry, method, response.Code, &log)
 			}
 		}

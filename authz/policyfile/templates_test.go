@@ -11,10 +11,14 @@ import (
 // What the command line leaves out of a repository is an error for a program: without it somebody might get in.
 func TestTemplatesAndInvalidFilesAreErrors(t *testing.T) {
 	policy := func(name, spec string) string {
-		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name + ", namespace: shop}\nspec: " + spec + "\n"
+		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +
+			", namespace: shop}\nspec: " + spec + "\n"
 	}
 	load := func(other string) error {
-		files := fstest.MapFS{"a.yaml": {Data: []byte("#@ if a comment looks like ytt\n" + policy("a", "{rules: [{}]}"))}, "b.yaml": {Data: []byte(other)}}
+		files := fstest.MapFS{
+			"a.yaml": {Data: []byte("#@ if a comment looks like ytt\n" + policy("a", "{rules: [{}]}"))},
+			"b.yaml": {Data: []byte(other)},
+		}
 		_, err := policyfile.Options{FS: files}.Load(".")
 		return err
 	}

@@ -89,7 +89,8 @@ func (w *Watcher) reload(f fileSnapshot) {
 	}
 	if err != nil {
 		w.reloadErr.Store(&err)
-		w.options.logger().Error("failed to reload policies; the last valid policies stay in effect", slog.Any("error", err))
+		w.options.logger().Error("failed to reload policies; the last valid policies stay in effect",
+			slog.Any("error", err))
 	} else {
 		w.activeChain.Store(&chain)
 		w.reloadErr.Store(nil)

@@ -15,8 +15,10 @@ import (
 // writes them. It is also what an object that asks for namespaces costs, which is an expression to read.
 func BenchmarkCompile(b *testing.B) {
 	for name, c := range map[string]struct{ path, principal string }{
-		"principals-and-paths": {`{"exact": "/service%d/%d"}`, `{"exact": "spiffe://cluster.local/ns/shop/sa/client%d"}`},
-		"namespaces":           {`{"prefix": "/service%d/%d"}`, `{"safe_regex": {"regex": ".*/ns/ns%d/.*"}}`},
+		"principals-and-paths": {
+			`{"exact": "/service%d/%d"}`, `{"exact": "spiffe://cluster.local/ns/shop/sa/client%d"}`,
+		},
+		"namespaces": {`{"prefix": "/service%d/%d"}`, `{"safe_regex": {"regex": ".*/ns/ns%d/.*"}}`},
 	} {
 		b.Run(name, func(b *testing.B) {
 			rules := benchmarkRules(b, c.path, c.principal)
@@ -46,8 +48,10 @@ func benchmarkRules(b *testing.B, path, principal string) *rbacv3.RBAC {
 	rules := &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{}}
 	for i := range 10_000 {
 		for rule := range 10 {
-			rules.Policies[fmt.Sprintf("ns[shop]-policy[p%d]-rule[%d]", i, rule)] = parseJSON(b, &rbacv3.Policy{}, fmt.Sprintf(`{
-				"permissions": [{"and_rules": {"rules": [{"or_rules": {"rules": [{"url_path": {"path": `+path+`}}]}}]}}],
+			rules.Policies[fmt.Sprintf("ns[shop]-policy[p%d]-rule[%d]", i, rule)] = parseJSON(b,
+				&rbacv3.Policy{}, fmt.Sprintf(`{
+				"permissions": [{"and_rules": {"rules": [{"or_rules": {"rules": [{"url_path": {"path": `+
+					path+`}}]}}]}}],
 				"principals": [{"and_ids": {"ids": [{"or_ids": {"ids": [{"filter_state": {"key": "io.istio.peer_principal",
 					"string_match": `+principal+`}}]}}]}}]}`, i, rule, i))
 		}

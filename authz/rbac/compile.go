@@ -172,7 +172,9 @@ func translatePolicy(p *rbacv3.Policy, l filterLayer) (authz.Policy, error) {
 }
 
 // each compiles a list, and says in an error which element it is about.
-func translateList[M any](field string, list []M, l filterLayer, compile func(M, filterLayer) (authz.Clause, error)) ([]authz.Clause, error) {
+func translateList[M any](
+	field string, list []M, l filterLayer, compile func(M, filterLayer) (authz.Clause, error),
+) ([]authz.Clause, error) {
 	clauses := make([]authz.Clause, 0, len(list))
 	for i, m := range list {
 		c, err := compile(m, l)

@@ -28,7 +28,8 @@ import (
 var extensionMessages = []proto.Message{
 	&rbacv3.Action{}, &uritemplatev3.UriTemplateMatchConfig{}, &mtlsv3.Config{}, &streamv3.StdoutAuditLog{},
 	&xdsmatcherv3.IPMatcher{}, &xdsmatcherv3.ServerNameMatcher{}, &ipv3.Ip{}, &metadatav3.Metadata{},
-	&matcherv3.HttpRequestHeaderMatchInput{}, &networkinputsv3.FilterStateInput{}, &networkinputsv3.DynamicMetadataInput{},
+	&matcherv3.HttpRequestHeaderMatchInput{}, &networkinputsv3.FilterStateInput{},
+	&networkinputsv3.DynamicMetadataInput{},
 	&networkinputsv3.SourceIPInput{}, &networkinputsv3.DirectSourceIPInput{}, &networkinputsv3.DestinationIPInput{},
 	&networkinputsv3.DestinationPortInput{}, &networkinputsv3.ServerNameInput{},
 	&sslv3.UriSanInput{}, &sslv3.DnsSanInput{}, &sslv3.SubjectInput{},
@@ -75,7 +76,8 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 			case wasErr == nil:
 				translated[v.clearedField] = true
 			case err == nil || err.Error() != wasErr.Error():
-				if name := v.clearedField[strings.LastIndex(v.clearedField, ".")+1:]; strings.Contains(wasErr.Error(), name) {
+				if name := v.clearedField[strings.LastIndex(v.clearedField, ".")+
+					1:]; strings.Contains(wasErr.Error(), name) {
 					rejected[v.clearedField] = true
 				}
 			}
@@ -117,7 +119,8 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 	for _, m := range roots {
 		walk(m.ProtoReflect().Descriptor())
 	}
-	t.Logf("%d messages with %d fields; %d translated, %d refused in some fixture", len(seen), fields, len(translated), len(rejected))
+	t.Logf("%d messages with %d fields; %d translated, %d refused in some fixture", len(seen), fields,
+		len(translated), len(rejected))
 }
 
 func fixtureMessages(t *testing.T) []proto.Message {
@@ -212,7 +215,9 @@ func clearEachField(m protoreflect.Message) []messageVariant {
 		case field.IsMap() && field.MapValue().Message() != nil:
 			value.Map().Range(func(key protoreflect.MapKey, part protoreflect.Value) bool {
 				for _, v := range clearEachField(part.Message()) {
-					all = append(all, with(v, func(of protoreflect.Message, part protoreflect.Value) { of.Mutable(field).Map().Set(key, part) }))
+					all = append(all, with(v, func(of protoreflect.Message, part protoreflect.Value) {
+						of.Mutable(field).Map().Set(key, part)
+					}))
 				}
 				return true
 			})
@@ -220,12 +225,15 @@ func clearEachField(m protoreflect.Message) []messageVariant {
 		case field.IsList():
 			for i := range value.List().Len() {
 				for _, v := range clearEachField(value.List().Get(i).Message()) {
-					all = append(all, with(v, func(of protoreflect.Message, part protoreflect.Value) { of.Mutable(field).List().Set(i, part) }))
+					all = append(all, with(v, func(of protoreflect.Message, part protoreflect.Value) {
+						of.Mutable(field).List().Set(i, part)
+					}))
 				}
 			}
 		default:
 			for _, v := range clearEachField(value.Message()) {
-				all = append(all, with(v, func(of protoreflect.Message, part protoreflect.Value) { of.Set(field, part) }))
+				all = append(all,
+					with(v, func(of protoreflect.Message, part protoreflect.Value) { of.Set(field, part) }))
 			}
 		}
 		return true

@@ -133,8 +133,9 @@ func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 		return nil, err
 	}
 	if config.GetEnforcementType() != networkv3.RBAC_ONE_TIME_ON_FIRST_BYTE {
-		return nil, unsupportedFieldError("enforcement_type", fmt.Sprintf("%v; connections are only checked once, on the "+
-			"first byte", config.GetEnforcementType()))
+		return nil, unsupportedFieldError("enforcement_type",
+			fmt.Sprintf("%v; connections are only checked once, on the "+
+				"first byte", config.GetEnforcementType()))
 	}
 	delay := config.GetDelayDeny()
 	if delay != nil && (delay.CheckValid() != nil || delay.AsDuration() < 0) {
@@ -190,7 +191,9 @@ func (f *Filter) compileSets(s ruleSources, l filterLayer) error {
 
 // translate returns what the filter's rules or its tree say, nil when there are none. As in Envoy, a tree takes the place of
 // rules.
-func (f *Filter) translateSource(prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l filterLayer) (*translation, error) {
+func (f *Filter) translateSource(
+	prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l filterLayer,
+) (*translation, error) {
 	if tree != nil {
 		if rules != nil {
 			f.Notes = append(f.Notes, prefix+"rules: ignored because "+prefix+"matcher is set")

@@ -40,7 +40,10 @@ func TestFromHTTP(t *testing.T) {
 		t.Error("there is a shadow set without shadow rules")
 	}
 	d := f.Enforced.Decide(&authz.Request{HTTP: true, Method: "GET"})
-	want := authz.Decision{Allowed: true, Policy: "ns[default]-policy[allow-get]-rule[0]", Source: authz.Source{Namespace: "default", Name: "allow-get"}}
+	want := authz.Decision{
+		Allowed: true, Policy: "ns[default]-policy[allow-get]-rule[0]",
+		Source: authz.Source{Namespace: "default", Name: "allow-get"},
+	}
 	if d != want || Result(d) != "allowed" {
 		t.Errorf("GET: %+v", d)
 	}
@@ -58,17 +61,20 @@ func TestShadowRules(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f.Enforced != nil || !f.PerRuleStats || f.RulesStatPrefix != "r_" || f.ShadowRulesStatPrefix != "istio_ext_authz_" {
+	if f.Enforced != nil || !f.PerRuleStats || f.RulesStatPrefix != "r_" ||
+		f.ShadowRulesStatPrefix != "istio_ext_authz_" {
 		t.Errorf("%+v", f)
 	}
-	if want := (Keys{"istio_ext_authz_shadow_effective_policy_id", "istio_ext_authz_shadow_engine_result"}); f.ShadowKeys != want {
+	if want := (Keys{"istio_ext_authz_shadow_effective_policy_id",
+		"istio_ext_authz_shadow_engine_result"}); f.ShadowKeys != want {
 		t.Errorf("shadow keys %+v", f.ShadowKeys)
 	}
 	if want := (Keys{"r_enforced_effective_policy_id", "r_enforced_engine_result"}); f.EnforcedKeys != want {
 		t.Errorf("enforced keys %+v", f.EnforcedKeys)
 	}
 	d := f.Shadow.Decide(&authz.Request{HTTP: true, Path: "/checked/x"})
-	if d.Policy != "istio-ext-authz-opa-ns[a]-policy[b]-rule[1]" || d.Source.Provider != "opa" || Result(d) != "denied" {
+	if d.Policy != "istio-ext-authz-opa-ns[a]-policy[b]-rule[1]" || d.Source.Provider != "opa" ||
+		Result(d) != "denied" {
 		t.Errorf("%+v", d)
 	}
 	if d := f.Enforced.Decide(&authz.Request{HTTP: true, Path: "/checked/x"}); !d.Allowed {
@@ -77,7 +83,8 @@ func TestShadowRules(t *testing.T) {
 }
 
 func TestFromHTTPPerRoute(t *testing.T) {
-	filter, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{"rules": {}, "rules_stat_prefix": "r_", "shadow_rules_stat_prefix": "s_"}`))
+	filter, err := FromHTTP(parseJSON(t, &httpv3.RBAC{},
+		`{"rules": {}, "rules_stat_prefix": "r_", "shadow_rules_stat_prefix": "s_"}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,11 +95,13 @@ func TestFromHTTPPerRoute(t *testing.T) {
 	if off.Enforced != nil || off.Shadow != nil {
 		t.Error("an override without rbac must enforce nothing")
 	}
-	own, err := FromHTTPPerRoute(filter, parseJSON(t, &httpv3.RBACPerRoute{}, `{"rbac": {"rules": {"action": "DENY"}, "rules_stat_prefix": "own_"}}`))
+	own, err := FromHTTPPerRoute(filter,
+		parseJSON(t, &httpv3.RBACPerRoute{}, `{"rbac": {"rules": {"action": "DENY"}, "rules_stat_prefix": "own_"}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if own.Enforced.Action() != authz.Deny || own.RulesStatPrefix != "own_" || own.ShadowKeys.Result != "s_shadow_engine_result" {
+	if own.Enforced.Action() != authz.Deny || own.RulesStatPrefix != "own_" ||
+		own.ShadowKeys.Result != "s_shadow_engine_result" {
 		t.Errorf("%+v", own)
 	}
 	if off.RulesStatPrefix != "r_" || off.EnforcedKeys != filter.EnforcedKeys {
@@ -105,14 +114,17 @@ func TestFromHTTPPerRoute(t *testing.T) {
 	}
 	const ports = `{"rbac": {"matcher": {"matcher_tree": {"input": {"name": "i", "typed_config": {
 		"@type": "type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.SourcePortInput"}}, "exact_match_map": {"map": {"80": {"matcher": {}}}}}}}}`
-	want := "rbac.matcher.matcher_tree.input: not supported (extension type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.SourcePortInput)"
-	if _, err := FromHTTPPerRoute(filter, parseJSON(t, &httpv3.RBACPerRoute{}, ports)); err == nil || err.Error() != want {
+	want := "rbac.matcher.matcher_tree.input: not supported (extension " +
+		"type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.SourcePortInput)"
+	if _, err := FromHTTPPerRoute(filter, parseJSON(t, &httpv3.RBACPerRoute{}, ports)); err == nil ||
+		err.Error() != want {
 		t.Error(err)
 	}
 }
 
 func TestFromNetwork(t *testing.T) {
-	f, err := FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"rules": {}, "stat_prefix": "tcp.", "shadow_rules_stat_prefix": "istio_dry_run_allow_", "delay_deny": "1.5s"}`))
+	f, err := FromNetwork(parseJSON(t, &networkv3.RBAC{},
+		`{"rules": {}, "stat_prefix": "tcp.", "shadow_rules_stat_prefix": "istio_dry_run_allow_", "delay_deny": "1.5s"}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,10 +132,12 @@ func TestFromNetwork(t *testing.T) {
 	if d.Allowed || d.Details != "rbac_access_denied_matched_policy[none]" {
 		t.Errorf("empty rules: %+v", d)
 	}
-	if f.StatPrefix != "tcp." || f.DelayDeny != 1500*time.Millisecond || f.ShadowKeys.Policy != "istio_dry_run_allow_shadow_effective_policy_id" {
+	if f.StatPrefix != "tcp." || f.DelayDeny != 1500*time.Millisecond ||
+		f.ShadowKeys.Policy != "istio_dry_run_allow_shadow_effective_policy_id" {
 		t.Errorf("%+v", f)
 	}
-	if f, err := FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "tcp."}`)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
+	if f, err := FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "tcp."}`)); err != nil ||
+		!f.Enforced.Decide(&authz.Request{}).Allowed {
 		t.Errorf("absent rules: %v", err)
 	}
 }
@@ -154,7 +168,8 @@ func errorIfNoFilter(f *Filter, err error) error {
 
 // A field of a newer API may be a condition. It is found however deep it is, also inside extensions.
 func TestUnknownFieldsAreRejected(t *testing.T) {
-	rules := parseJSON(t, &rbacv3.RBAC{}, `{"policies": {"p": {"permissions": [{"any": true}], "principals": [{"and_ids": {"ids": [
+	rules := parseJSON(t, &rbacv3.RBAC{},
+		`{"policies": {"p": {"permissions": [{"any": true}], "principals": [{"and_ids": {"ids": [
 		{"filter_state": {"key": "k", "string_match": {"exact": "x"}}}]}}]}}}`)
 	if _, err := Compile(rules); err != nil {
 		t.Fatal(err)
@@ -166,11 +181,13 @@ func TestUnknownFieldsAreRejected(t *testing.T) {
 		t.Error(err)
 	}
 
-	rules = parseJSON(t, &rbacv3.RBAC{}, `{"policies": {"p": {"principals": [{"any": true}], "permissions": [{"uri_template": {"name": "t", "typed_config": {
+	rules = parseJSON(t, &rbacv3.RBAC{},
+		`{"policies": {"p": {"principals": [{"any": true}], "permissions": [{"uri_template": {"name": "t", "typed_config": {
 		"@type": "type.googleapis.com/envoy.extensions.path.match.uri_template.v3.UriTemplateMatchConfig", "path_template": "/a"}}}]}}}`)
 	config := rules.Policies["p"].Permissions[0].GetUriTemplate().GetTypedConfig()
 	config.Value = protowire.AppendVarint(protowire.AppendTag(config.Value, 9, protowire.VarintType), 1)
-	if _, err := Compile(rules); err == nil || !strings.Contains(err.Error(), `policy "p": permissions[0].uri_template: unknown field number 9 in`) {
+	if _, err := Compile(rules); err == nil ||
+		!strings.Contains(err.Error(), `policy "p": permissions[0].uri_template: unknown field number 9 in`) {
 		t.Error(err)
 	}
 }
@@ -180,12 +197,15 @@ func TestParallelCompileReportsInvalidPolicy(t *testing.T) {
 	rules := &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{}}
 	any := []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}
 	for i := range 3000 {
-		rules.Policies[fmt.Sprint("p", i)] = &rbacv3.Policy{Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: any}
+		rules.Policies[fmt.Sprint("p", i)] = &rbacv3.Policy{
+			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: any,
+		}
 	}
 	if _, err := Compile(rules); err != nil {
 		t.Fatal(err)
 	}
-	rules.Policies["p2"] = parseJSON(t, &rbacv3.Policy{}, `{"permissions": [{"url_path": {"path": {"safe_regex": {"regex": "("}}}}], "principals": [{"any": true}]}`)
+	rules.Policies["p2"] = parseJSON(t, &rbacv3.Policy{},
+		`{"permissions": [{"url_path": {"path": {"safe_regex": {"regex": "("}}}}], "principals": [{"any": true}]}`)
 	if set, err := Compile(rules); err == nil || !strings.Contains(err.Error(), `"p2"`) {
 		t.Errorf("%v, %v", set, err)
 	}
@@ -209,7 +229,9 @@ func TestAbsentRules(t *testing.T) {
 
 // A denied connection is held for any time that is one, or not at all.
 func TestDelayDenyValidation(t *testing.T) {
-	for delay, ok := range map[*durationpb.Duration]bool{{}: true, {Nanos: 1}: true, {Nanos: -1}: false, {Seconds: 1, Nanos: -1}: false} {
+	for delay, ok := range map[*durationpb.Duration]bool{
+		{}: true, {Nanos: 1}: true, {Nanos: -1}: false, {Seconds: 1, Nanos: -1}: false,
+	} {
 		if _, err := FromNetwork(&networkv3.RBAC{StatPrefix: "tcp.", DelayDeny: delay}); (err == nil) != ok {
 			t.Errorf("%v: %v", delay, err)
 		}
@@ -221,8 +243,9 @@ func TestMatcherTreePolicyNames(t *testing.T) {
 	named := func(name string) string {
 		return `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: ` + name + `}}}`
 	}
-	f, err := compileTreeFilter(t, matcherTreeYAML(`"@type": envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput`,
-		`exact_match_map: {map: {a: `+named("two")+`, b: `+named("one")+`, c: `+named("two")+`}}`))
+	f, err := compileTreeFilter(t,
+		matcherTreeYAML(`"@type": envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput`,
+			`exact_match_map: {map: {a: `+named("two")+`, b: `+named("one")+`, c: `+named("two")+`}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -235,7 +258,8 @@ func TestMatcherTreePolicyNames(t *testing.T) {
 func TestPolicySetCompileErrorsAreReturned(t *testing.T) {
 	nameless := allowIfYAML(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`, `value_match: {exact: a}`)
 	for _, field := range []string{"matcher", "shadow_matcher"} {
-		if err := errorIfNoFilter(compileBlock(t, fixtureBlock{"http filter:\n", field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": the name is empty`) {
+		if err := errorIfNoFilter(compileBlock(t, fixtureBlock{"http filter:\n",
+			field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": the name is empty`) {
 			t.Errorf("%s: %v", field, err)
 		}
 	}

@@ -88,7 +88,8 @@ var shortTypeURLRegexp = regexp.MustCompile(`"@type": (envoy|xds|google)\.`)
 // parseBlock returns the message of a block.
 func parseBlock(t testing.TB, b fixtureBlock) proto.Message {
 	t.Helper()
-	json, err := yaml.YAMLToJSON([]byte(shortTypeURLRegexp.ReplaceAllString(b.body, `"@type": type.googleapis.com/$1.`)))
+	json, err := yaml.YAMLToJSON([]byte(shortTypeURLRegexp.ReplaceAllString(b.body,
+		`"@type": type.googleapis.com/$1.`)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,12 +140,14 @@ func formatFilterSettings(f *Filter) string {
 	}
 	audit := func(name string, a *Audit) {
 		if a != nil {
-			fmt.Fprintf(&b, "=> %s: on deny %v, on allow %v, on standard output %v\n", name, a.OnDeny, a.OnAllow, a.Stdout)
+			fmt.Fprintf(&b, "=> %s: on deny %v, on allow %v, on standard output %v\n", name, a.OnDeny,
+				a.OnAllow, a.Stdout)
 		}
 	}
 	audit("audit", f.EnforcedAudit)
 	audit("shadow audit", f.ShadowAudit)
-	if f.PerRuleStats || f.DelayDeny != 0 || f.RulesStatPrefix != "" || f.ShadowRulesStatPrefix != "" || f.StatPrefix != "" {
+	if f.PerRuleStats || f.DelayDeny != 0 || f.RulesStatPrefix != "" || f.ShadowRulesStatPrefix != "" ||
+		f.StatPrefix != "" {
 		fmt.Fprintf(&b, "=> counters %q, of rules %q, of shadow rules %q, per policy %v; a denial is held %v\n",
 			f.StatPrefix, f.RulesStatPrefix, f.ShadowRulesStatPrefix, f.PerRuleStats, f.DelayDeny)
 	}
@@ -226,8 +229,11 @@ func parseRequest(t testing.TB, text string) *authz.Request {
 		HTTP:   y.Method != "" || y.Path != "" || y.Authority != "" || y.Headers != nil,
 		Method: y.Method, Scheme: y.Scheme, Authority: y.Authority, Path: y.Path,
 		Headers: newHeaders(t, y.Headers), FilterState: state, Peer: y.Peer, ServerName: y.SNI,
-		SourceIP: parseOptionalAddr(t, y.Source), DirectRemoteIP: parseOptionalAddr(t, y.Direct), RemoteIP: parseOptionalAddr(t, y.Remote),
-		Metadata: testMetadata{authz.DynamicMetadata: toStructs(t, y.Metadata), authz.RouteMetadata: toStructs(t, y.RouteMetadata)},
+		SourceIP: parseOptionalAddr(t, y.Source), DirectRemoteIP: parseOptionalAddr(t, y.Direct),
+		RemoteIP: parseOptionalAddr(t, y.Remote),
+		Metadata: testMetadata{
+			authz.DynamicMetadata: toStructs(t, y.Metadata), authz.RouteMetadata: toStructs(t, y.RouteMetadata),
+		},
 	}
 	if y.Destination != "" {
 		r.Destination = netip.MustParseAddrPort(y.Destination)

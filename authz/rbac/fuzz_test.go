@@ -36,7 +36,8 @@ func FuzzCompile(f *testing.F) {
 			if err != nil {
 				f.Fatal(err)
 			}
-			f.Add(fuzzMessageKinds[m.ProtoReflect().Descriptor().FullName()], wire, "GET", "/admin?x", "admin", "spiffe://cluster.local/ns/shop/sa/web")
+			f.Add(fuzzMessageKinds[m.ProtoReflect().Descriptor().FullName()], wire, "GET", "/admin?x", "admin",
+				"spiffe://cluster.local/ns/shop/sa/web")
 		}
 	}
 	f.Fuzz(func(t *testing.T, kind uint8, wire []byte, method, path, header, principal string) {
@@ -73,5 +74,6 @@ func FuzzCompile(f *testing.F) {
 
 // kinds are the messages that FuzzCompile makes.
 var fuzzMessageKinds = map[protoreflect.FullName]uint8{
-	"envoy.config.rbac.v3.RBAC": 0, "envoy.extensions.filters.http.rbac.v3.RBAC": 1, "envoy.extensions.filters.network.rbac.v3.RBAC": 2,
+	"envoy.config.rbac.v3.RBAC": 0, "envoy.extensions.filters.http.rbac.v3.RBAC": 1,
+	"envoy.extensions.filters.network.rbac.v3.RBAC": 2,
 }

@@ -28,8 +28,9 @@ func translateStringMatcher(m *matcherv3.StringMatcher) (authz.Pattern, error) {
 		pattern = authz.Contains(match.Contains)
 	case *matcherv3.StringMatcher_SafeRegex:
 		if m.GetIgnoreCase() {
-			return pattern, wrapField("ignore_case", errors.New("cannot be used with safe_regex (Envoy rejects it too); use "+
-				"(?i) in the expression instead"))
+			return pattern,
+				wrapField("ignore_case", errors.New("cannot be used with safe_regex (Envoy rejects it too); use "+
+					"(?i) in the expression instead"))
 		}
 		var err error
 		if pattern, err = translateRegex(match.SafeRegex); err != nil {
@@ -59,7 +60,9 @@ func translateXDSStringMatcher(m *xdsmatcherv3.StringMatcher) (authz.Pattern, er
 	case *xdsmatcherv3.StringMatcher_Contains:
 		same.MatchPattern = &matcherv3.StringMatcher_Contains{Contains: match.Contains}
 	case *xdsmatcherv3.StringMatcher_SafeRegex:
-		same.MatchPattern = &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: match.SafeRegex.GetRegex()}}
+		same.MatchPattern = &matcherv3.StringMatcher_SafeRegex{
+			SafeRegex: &matcherv3.RegexMatcher{Regex: match.SafeRegex.GetRegex()},
+		}
 	case *xdsmatcherv3.StringMatcher_Custom:
 		return authz.Pattern{}, unsupportedFieldError("custom", "extension "+match.Custom.GetTypedConfig().GetTypeUrl())
 	}

@@ -20,7 +20,8 @@ func TestInvalidHeaderMatchersAreRejected(t *testing.T) {
 		`"string_match": {"safe_regex": {"regex": "a"}, "ignore_case": true}`: "header.string_match.ignore_case: " +
 			"cannot be used with safe_regex",
 	} {
-		_, err := translatePermission(parseJSON(t, &rbacv3.Permission{}, `{"header": {"name": "x", `+matcher+`}}`), httpLayer)
+		_, err := translatePermission(parseJSON(t, &rbacv3.Permission{}, `{"header": {"name": "x", `+matcher+`}}`),
+			httpLayer)
 		if err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", matcher, err, want)
 		}
@@ -29,8 +30,11 @@ func TestInvalidHeaderMatchersAreRejected(t *testing.T) {
 
 // A range of ports is half open, not empty, and within 0 to 65535.
 func TestPortRangeValidation(t *testing.T) {
-	for r, ok := range map[[2]int32]bool{{0, 65536}: true, {80, 81}: true, {-1, 80}: false, {80, 65537}: false, {80, 80}: false, {81, 80}: false} {
-		_, err := translatePermission(parseJSON(t, &rbacv3.Permission{}, fmt.Sprintf(`{"destination_port_range": {"start": %d, "end": %d}}`, r[0], r[1])), httpLayer)
+	for r, ok := range map[[2]int32]bool{
+		{0, 65536}: true, {80, 81}: true, {-1, 80}: false, {80, 65537}: false, {80, 80}: false, {81, 80}: false,
+	} {
+		_, err := translatePermission(parseJSON(t, &rbacv3.Permission{},
+			fmt.Sprintf(`{"destination_port_range": {"start": %d, "end": %d}}`, r[0], r[1])), httpLayer)
 		if (err == nil) != ok {
 			t.Errorf("%v: %v", r, err)
 		}
@@ -52,7 +56,8 @@ func TestTranslationWithoutValidation(t *testing.T) {
 // The filter state with the tunnel's client becomes a test of the address itself. Its double negation, which istiod writes for a DENY, is undone.
 func TestTunnelPeerAddressTranslation(t *testing.T) {
 	state := func(key string, invert bool) string {
-		return fmt.Sprintf(`{"filter_state": {"key": %q, "address_match": {"ranges": [{"address_prefix": "10.0.0.0", "prefix_len": 8}], "invert_match": %t}}}`, key, invert)
+		return fmt.Sprintf(
+			`{"filter_state": {"key": %q, "address_match": {"ranges": [{"address_prefix": "10.0.0.0", "prefix_len": 8}], "invert_match": %t}}}`, key, invert)
 	}
 	notID := func(id string) string { return `{"not_id": ` + id + `}` }
 	ten := netip.MustParsePrefix("10.0.0.0/8")
@@ -62,10 +67,13 @@ func TestTunnelPeerAddressTranslation(t *testing.T) {
 		state(authz.PeerDirectRemoteIP, true):         &authz.Not{Clause: inside},
 		notID(state(authz.PeerDirectRemoteIP, false)): &authz.Not{Clause: inside},
 		notID(state(authz.PeerDirectRemoteIP, true)):  inside,
-		notID(state("other", true)):                   &authz.Not{Clause: &authz.FilterStateIP{Key: "other", Ranges: []netip.Prefix{ten}, Invert: true}},
-		notID(notID(`{"any": true}`)):                 &authz.Not{Clause: &authz.Not{Clause: authz.Always{}}},
+		notID(state("other", true)): &authz.Not{
+			Clause: &authz.FilterStateIP{Key: "other", Ranges: []netip.Prefix{ten}, Invert: true},
+		},
+		notID(notID(`{"any": true}`)): &authz.Not{Clause: &authz.Not{Clause: authz.Always{}}},
 	} {
-		if got, err := translatePrincipal(parseJSON(t, &rbacv3.Principal{}, id), httpLayer); err != nil || !reflect.DeepEqual(got, want) {
+		if got, err := translatePrincipal(parseJSON(t, &rbacv3.Principal{}, id), httpLayer); err != nil ||
+			!reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %#v, %v", id, got, err)
 		}
 	}

@@ -65,7 +65,9 @@ func translateAny(set bool) (authz.Clause, error) {
 }
 
 // in compiles a rule about HTTP headers, which a network filter must not have: Envoy refuses it too.
-func translateHTTPOnly[M any](field string, l filterLayer, m M, compile func(M) (authz.Clause, error)) (authz.Clause, error) {
+func translateHTTPOnly[M any](
+	field string, l filterLayer, m M, compile func(M) (authz.Clause, error),
+) (authz.Clause, error) {
 	if l == networkLayer {
 		return nil, unsupportedFieldError(field, "headers are not available in a network filter")
 	}

@@ -95,7 +95,8 @@ func (t *treeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []
 		// At most one of them matches, in whatever order; unless a header has several values, and then a denial comes first
 		// or an allow is not certain.
 		for _, key := range slices.Sorted(maps.Keys(kind.ExactMatchMap.GetMap())) {
-			if err := t.addOnMatch(kind.ExactMatchMap.GetMap()[key], extendPath(path, in.matchExact(key)), depth); err != nil {
+			if err := t.addOnMatch(kind.ExactMatchMap.GetMap()[key], extendPath(path, in.matchExact(key)),
+				depth); err != nil {
 				return wrapField(fmt.Sprintf("exact_match_map.map[%q]", key), err)
 			}
 		}
@@ -103,7 +104,8 @@ func (t *treeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []
 	case *matcherv3.Matcher_MatcherTree_PrefixMatchMap:
 		// A prefix comes after those that begin with it.
 		for _, key := range slices.Backward(slices.Sorted(maps.Keys(kind.PrefixMatchMap.GetMap()))) {
-			if err := t.addOnMatch(kind.PrefixMatchMap.GetMap()[key], extendPath(path, in.matchPattern(authz.Prefix(key))), depth); err != nil {
+			if err := t.addOnMatch(kind.PrefixMatchMap.GetMap()[key],
+				extendPath(path, in.matchPattern(authz.Prefix(key))), depth); err != nil {
 				return wrapField(fmt.Sprintf("prefix_match_map.map[%q]", key), err)
 			}
 		}

@@ -79,7 +79,9 @@ func overlappingRanges(all []addressRange, target netip.Prefix) []netip.Prefix {
 
 // domains appends the rules of a ServerNameMatcher: exact names, then the longest *.suffix, then "*", which is any name but the
 // empty one. Letters are compared with their case, as Envoy 1.40 does.
-func (t *treeFlattener) addServerNameMatcher(m *matcherv3.ServerNameMatcher, in *matcherInput, path []authz.Clause, depth int) error {
+func (t *treeFlattener) addServerNameMatcher(
+	m *matcherv3.ServerNameMatcher, in *matcherInput, path []authz.Clause, depth int,
+) error {
 	branch := map[string]int{}
 	var names []string
 	for i, dm := range m.GetDomainMatchers() {
@@ -88,7 +90,8 @@ func (t *treeFlattener) addServerNameMatcher(m *matcherv3.ServerNameMatcher, in 
 				return wrapField(fmt.Sprintf("domain_matchers[%d].domains", i), err)
 			}
 			if _, ok := branch[domain]; ok {
-				return wrapField(fmt.Sprintf("domain_matchers[%d].domains", i), fmt.Errorf("duplicate domain %q", domain))
+				return wrapField(fmt.Sprintf("domain_matchers[%d].domains", i),
+					fmt.Errorf("duplicate domain %q", domain))
 			}
 			branch[domain] = i
 			names = append(names, domain)

@@ -51,7 +51,8 @@ func (t *treeFlattener) translateInput(ext *corev3.TypedExtensionConfig) (*match
 		}), nil
 	case is(&metadata):
 		if t.layer == networkLayer {
-			return nil, fmt.Errorf("%w (Envoy does not support metadata in a network filter's matcher either)", errNotSupported)
+			return nil, fmt.Errorf("%w (Envoy does not support metadata in a network filter's matcher either)",
+				errNotSupported)
 		}
 		return dynamicMetadataInput(&metadata, unpackExtension(config, &metadata))
 	case is(&key):
@@ -61,7 +62,9 @@ func (t *treeFlattener) translateInput(ext *corev3.TypedExtensionConfig) (*match
 		if key.GetField() != "" {
 			return nil, unsupportedFieldError("field", "filter state can only be matched as a plain string")
 		}
-		return stringInput(func(p authz.Pattern) authz.Clause { return &authz.FilterStateIs{Key: key.GetKey(), Pattern: p} }), nil
+		return stringInput(func(p authz.Pattern) authz.Clause {
+			return &authz.FilterStateIs{Key: key.GetKey(), Pattern: p}
+		}), nil
 	case is(&networkv3.DestinationIPInput{}):
 		return addressInput(authz.DestinationIP), unpackExtension(config, &networkv3.DestinationIPInput{})
 	case is(&networkv3.SourceIPInput{}):
@@ -163,6 +166,7 @@ func dynamicMetadataInput(m *networkv3.DynamicMetadataInput, err error) (*matche
 	}
 	return &matcherInput{matchMetadata: func(test *metadatav3.Metadata) (authz.Clause, error) {
 		v, err := translateValueMatcher(test.GetValue())
-		return &authz.MetadataIs{Filter: m.GetFilter(), Path: path, Value: v, Invert: test.GetInvert()}, wrapField("value", err)
+		return &authz.MetadataIs{Filter: m.GetFilter(), Path: path, Value: v, Invert: test.GetInvert()},
+			wrapField("value", err)
 	}}, nil
 }

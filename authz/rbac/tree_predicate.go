@@ -41,7 +41,9 @@ func (t *treeFlattener) translatePredicate(m *matcherv3.Matcher_MatcherList_Pred
 	return treePredicate{}, errors.New("match_type: missing or unsupported type")
 }
 
-func (t *treeFlattener) translatePredicates(m *matcherv3.Matcher_MatcherList_Predicate_PredicateList) ([]treePredicate, error) {
+func (t *treeFlattener) translatePredicates(
+	m *matcherv3.Matcher_MatcherList_Predicate_PredicateList,
+) ([]treePredicate, error) {
 	var parts []treePredicate
 	for i, one := range m.GetPredicate() {
 		p, err := t.translatePredicate(one)
@@ -95,7 +97,9 @@ func newTreePredicate(matches authz.Clause, unavailable authz.Or) treePredicate 
 }
 
 // single translates a test of one input.
-func (t *treeFlattener) translateSinglePredicate(m *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate) (treePredicate, error) {
+func (t *treeFlattener) translateSinglePredicate(
+	m *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate,
+) (treePredicate, error) {
 	in, err := t.translateInput(m.GetInput())
 	if err != nil {
 		return treePredicate{}, wrapField("input", err)
@@ -104,9 +108,11 @@ func (t *treeFlattener) translateSinglePredicate(m *matcherv3.Matcher_MatcherLis
 	switch test := m.GetMatcher().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch:
 		if in.matchPattern == nil { // Envoy takes it, and then it never matches
-			return treePredicate{}, wrapField("value_match", fmt.Errorf("%w for an input that is not a string; use custom_match", errNotSupported))
+			return treePredicate{}, wrapField("value_match",
+				fmt.Errorf("%w for an input that is not a string; use custom_match", errNotSupported))
 		}
-		if exact, ok := test.ValueMatch.GetMatchPattern().(*matcherv3.StringMatcher_Exact); ok && !test.ValueMatch.GetIgnoreCase() {
+		if exact, ok := test.ValueMatch.GetMatchPattern().(*matcherv3.StringMatcher_Exact); ok &&
+			!test.ValueMatch.GetIgnoreCase() {
 			p.matches = in.matchExact(exact.Exact)
 			return p, nil
 		}

@@ -59,7 +59,8 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 				}
 				plain := set.Decide(p.toAuthzRequest())
 				if plain.Allowed != pass || plain.Policy != name {
-					t.Fatalf("seed %d: %+v: the tree says %v by %q, the rules %+v\n%s", seed, p, pass, name, plain, prototext.Format(m))
+					t.Fatalf("seed %d: %+v: the tree says %v by %q, the rules %+v\n%s", seed, p, pass, name, plain,
+						prototext.Format(m))
 				}
 				if pass {
 					allowed++
@@ -68,7 +69,8 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 				}
 			}
 			if d.Allowed && !all {
-				t.Fatalf("seed %d: %+v: let pass by %q, which some reading does not allow\n%s", seed, u, d.Policy, prototext.Format(m))
+				t.Fatalf("seed %d: %+v: let pass by %q, which some reading does not allow\n%s", seed, u, d.Policy,
+					prototext.Format(m))
 			}
 			if len(u.interpretations()) > 1 {
 				if d.Allowed {
@@ -79,7 +81,8 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("plain requests: %d allowed, %d denied; of several readings: %d allowed, %d denied that every reading allows", allowed, denied, uncertainAllowed, stricter)
+	t.Logf("plain requests: %d allowed, %d denied; of several readings: %d allowed, %d denied that every "+
+		"reading allows", allowed, denied, uncertainAllowed, stricter)
 	if allowed < 1000 || denied < 1000 || uncertainAllowed < 500 {
 		t.Error("the trees and requests are too one-sided to prove anything")
 	}
@@ -110,7 +113,9 @@ func (w treeGenerator) matcher(depth int) *xdsmatcherv3.Matcher {
 	case 1, 2:
 		list := &xdsmatcherv3.Matcher_MatcherList{}
 		for range 1 + w.IntN(3) {
-			list.Matchers = append(list.Matchers, &xdsmatcherv3.Matcher_MatcherList_FieldMatcher{Predicate: w.predicate(2), OnMatch: w.onMatch(depth - 1)})
+			list.Matchers = append(list.Matchers, &xdsmatcherv3.Matcher_MatcherList_FieldMatcher{
+				Predicate: w.predicate(2), OnMatch: w.onMatch(depth - 1),
+			})
 		}
 		m.MatcherType = &xdsmatcherv3.Matcher_MatcherList_{MatcherList: list}
 	default:
@@ -128,7 +133,12 @@ func (w treeGenerator) matcher(depth int) *xdsmatcherv3.Matcher {
 			ips := &xdsmatcherv3.IPMatcher{}
 			for range 1 + w.IntN(4) {
 				ips.RangeMatchers = append(ips.RangeMatchers, &xdsmatcherv3.IPMatcher_IPRangeMatcher{
-					Ranges:    []*corev3.CidrRange{{AddressPrefix: pickRandom(w, "10.1.0.0", "10.2.0.0"), PrefixLen: wrapperspb.UInt32(pickRandom[uint32](w, 8, 16, 0, 40))}},
+					Ranges: []*corev3.CidrRange{
+						{
+							AddressPrefix: pickRandom(w, "10.1.0.0", "10.2.0.0"),
+							PrefixLen:     wrapperspb.UInt32(pickRandom[uint32](w, 8, 16, 0, 40)),
+						},
+					},
 					OnMatch:   w.onMatch(depth - 1),
 					Exclusive: w.IntN(3) == 0,
 				})
@@ -139,7 +149,8 @@ func (w treeGenerator) matcher(depth int) *xdsmatcherv3.Matcher {
 			domains := []string{"*", "*.ab", "*.x.ab", "ab", "x.ab", "a"}
 			w.Shuffle(len(domains), func(i, j int) { domains[i], domains[j] = domains[j], domains[i] })
 			for _, d := range domains[:1+w.IntN(4)] {
-				names.DomainMatchers = append(names.DomainMatchers, &xdsmatcherv3.ServerNameMatcher_DomainMatcher{Domains: []string{d}, OnMatch: w.onMatch(depth - 1)})
+				names.DomainMatchers = append(names.DomainMatchers,
+					&xdsmatcherv3.ServerNameMatcher_DomainMatcher{Domains: []string{d}, OnMatch: w.onMatch(depth - 1)})
 			}
 			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: packExtension(names)}
 		}
@@ -152,19 +163,25 @@ func (w treeGenerator) onMatch(depth int) *xdsmatcherv3.Matcher_OnMatch {
 	if depth > 0 && w.IntN(2) == 0 {
 		return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Matcher{Matcher: w.matcher(depth)}}
 	}
-	action := packExtension(&rbacv3.Action{Name: fmt.Sprintf("p%d", w.IntN(1000)), Action: pickRandom(w, rbacv3.RBAC_ALLOW, rbacv3.RBAC_ALLOW, rbacv3.RBAC_DENY, rbacv3.RBAC_LOG)})
+	action := packExtension(&rbacv3.Action{
+		Name:   fmt.Sprintf("p%d", w.IntN(1000)),
+		Action: pickRandom(w, rbacv3.RBAC_ALLOW, rbacv3.RBAC_ALLOW, rbacv3.RBAC_DENY, rbacv3.RBAC_LOG),
+	})
 	return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Action{Action: action}}
 }
 
 func (w treeGenerator) input() *corev3.TypedExtensionConfig {
-	return packExtension(pickRandom[proto.Message](w, &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "x"}, &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "y"},
+	return packExtension(pickRandom[proto.Message](w, &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "x"},
+		&matcherv3.HttpRequestHeaderMatchInput{HeaderName: "y"},
 		&networkv3.SourceIPInput{}, &networkv3.ServerNameInput{}, &sslv3.UriSanInput{}))
 }
 
 func (w treeGenerator) predicate(depth int) *xdsmatcherv3.Matcher_MatcherList_Predicate {
 	type predicate = xdsmatcherv3.Matcher_MatcherList_Predicate
 	list := func() *xdsmatcherv3.Matcher_MatcherList_Predicate_PredicateList {
-		return &xdsmatcherv3.Matcher_MatcherList_Predicate_PredicateList{Predicate: []*predicate{w.predicate(depth - 1), w.predicate(depth - 1)}}
+		return &xdsmatcherv3.Matcher_MatcherList_Predicate_PredicateList{
+			Predicate: []*predicate{w.predicate(depth - 1), w.predicate(depth - 1)},
+		}
 	}
 	n := w.IntN(6)
 	switch {
@@ -173,20 +190,29 @@ func (w treeGenerator) predicate(depth int) *xdsmatcherv3.Matcher_MatcherList_Pr
 	case depth > 0 && n == 1:
 		return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_OrMatcher{OrMatcher: list()}}
 	case depth > 0 && n < 4:
-		return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher{NotMatcher: w.predicate(depth - 1)}}
+		return &predicate{
+			MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher{NotMatcher: w.predicate(depth - 1)},
+		}
 	}
 	single := &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate{Input: w.input()}
 	if w.IntN(4) == 0 {
-		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch{CustomMatch: packExtension(&ipv3.Ip{
-			CidrRanges: []*envoycorev3.CidrRange{{AddressPrefix: "10.1.0.0", PrefixLen: wrapperspb.UInt32(16)}}, StatPrefix: "s",
-		})}
+		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch{
+			CustomMatch: packExtension(&ipv3.Ip{
+				CidrRanges: []*envoycorev3.CidrRange{{AddressPrefix: "10.1.0.0", PrefixLen: wrapperspb.UInt32(16)}},
+				StatPrefix: "s",
+			}),
+		}
 	} else {
 		v := pickRandom(w, sampleValues[1:]...)
-		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch{ValueMatch: pickRandom(w,
-			&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Exact{Exact: pickRandom(w, sampleValues...)}},
-			&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Prefix{Prefix: v}},
-			&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Suffix{Suffix: v}},
-			&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Contains{Contains: v}})}
+		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch{
+			ValueMatch: pickRandom(w,
+				&xdsmatcherv3.StringMatcher{
+					MatchPattern: &xdsmatcherv3.StringMatcher_Exact{Exact: pickRandom(w, sampleValues...)},
+				},
+				&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Prefix{Prefix: v}},
+				&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Suffix{Suffix: v}},
+				&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Contains{Contains: v}}),
+		}
 	}
 	return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_{SinglePredicate: single}}
 }
@@ -204,7 +230,8 @@ func (p concreteRequest) String() string {
 		}
 		return fmt.Sprintf("%q", *s)
 	}
-	return fmt.Sprintf("x %s, y %s, source %s, SNI %s, URIs %s, TLS %v", show(p.x), show(p.y), show(p.source), show(p.sni), show(p.uris), p.tls)
+	return fmt.Sprintf("x %s, y %s, source %s, SNI %s, URIs %s, TLS %v", show(p.x), show(p.y), show(p.source),
+		show(p.sni), show(p.uris), p.tls)
 }
 
 func (p concreteRequest) toAuthzRequest() *authz.Request {
@@ -380,8 +407,10 @@ func lookupBranches(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (all []*xd
 		for length := 128; length >= 0; length-- {
 			for _, rm := range config.GetRangeMatchers() {
 				for _, r := range rm.GetRanges() {
-					within := netip.PrefixFrom(netip.MustParseAddr(r.GetAddressPrefix()), min(32, int(r.GetPrefixLen().GetValue())))
-					if int(r.GetPrefixLen().GetValue()) == length && within.Contains(addr) && (len(all) == 0 || !rm.GetExclusive()) {
+					within := netip.PrefixFrom(netip.MustParseAddr(r.GetAddressPrefix()),
+						min(32, int(r.GetPrefixLen().GetValue())))
+					if int(r.GetPrefixLen().GetValue()) == length && within.Contains(addr) &&
+						(len(all) == 0 || !rm.GetExclusive()) {
 						all = append(all, rm.GetOnMatch())
 					}
 				}

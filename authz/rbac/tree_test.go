@@ -23,7 +23,8 @@ func matcherTreeYAML(input, kind string) string {
 
 // allowIf is a matcher that allows what passes one test of an input.
 func allowIfYAML(input, test string) string {
-	return `{matcher_list: {matchers: [{predicate: {single_predicate: {input: {name: i, typed_config: {` + input + `}}, ` + test + `}}, on_match: ` + allowAction + `}]}}`
+	return `{matcher_list: {matchers: [{predicate: {single_predicate: {input: {name: i, typed_config: {` + input +
+		`}}, ` + test + `}}, on_match: ` + allowAction + `}]}}`
 }
 
 // byRange is a map of one range of addresses.
@@ -43,13 +44,15 @@ func compileTreeFilter(t *testing.T, matcher string) (*Filter, error) {
 
 func TestMatcherDepthLimit(t *testing.T) {
 	nested := func(n int) string {
-		return strings.Repeat(`{on_no_match: {matcher: `, n) + `{on_no_match: ` + allowAction + `}` + strings.Repeat(`}}`, n)
+		return strings.Repeat(`{on_no_match: {matcher: `, n) + `{on_no_match: ` + allowAction + `}` +
+			strings.Repeat(`}}`, n)
 	}
 	if f, err := compileTreeFilter(t, nested(100)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
 		t.Errorf("100 deep: %v", err)
 	}
-	if _, err := compileTreeFilter(t, nested(101)); err == nil || !strings.HasSuffix(err.Error(), ": matchers are nested more "+
-		"than 100 levels deep") {
+	if _, err := compileTreeFilter(t, nested(101)); err == nil ||
+		!strings.HasSuffix(err.Error(), ": matchers are nested more "+
+			"than 100 levels deep") {
 		t.Errorf("101 deep: %v", err)
 	}
 }
@@ -61,7 +64,8 @@ func TestInvalidBranchErrorHasFieldPath(t *testing.T) {
 		`prefix_match_map: {map: {a: ` + bad + `}}`: `prefix_match_map.map["a"]`,
 		ipMatcherYAML(bad):                          "custom_match.range_matchers[0].on_match",
 	} {
-		want := "matcher.matcher_tree." + fieldPath + ".action: not supported (extension type.googleapis.com/google.protobuf.Empty)"
+		want := "matcher.matcher_tree." + fieldPath +
+			".action: not supported (extension type.googleapis.com/google.protobuf.Empty)"
 		if _, err := compileTreeFilter(t, matcherTreeYAML(headerInput, kind)); err == nil || err.Error() != want {
 			t.Errorf("%v, want %s", err, want)
 		}
@@ -70,7 +74,9 @@ func TestInvalidBranchErrorHasFieldPath(t *testing.T) {
 
 // An exact value is compared as text: an address or a port matches only as Envoy writes it.
 func TestMatcherTreeExactValues(t *testing.T) {
-	request := &authz.Request{HTTP: true, Headers: testHeaders{"x": {"Abc"}}, Destination: netip.MustParseAddrPort("[2001:db8::1]:80")}
+	request := &authz.Request{
+		HTTP: true, Headers: testHeaders{"x": {"Abc"}}, Destination: netip.MustParseAddrPort("[2001:db8::1]:80"),
+	}
 	for _, c := range []struct {
 		input, test string
 		want        bool
@@ -91,7 +97,8 @@ func TestMatcherTreeExactValues(t *testing.T) {
 		}
 	}
 	// A port becomes a test of the number, which an explanation names as a port.
-	if got := destinationPortInput().matchExact("8080"); !reflect.DeepEqual(got, &authz.DestinationPort{From: 8080, To: 8081}) {
+	if got := destinationPortInput().matchExact("8080"); !reflect.DeepEqual(got,
+		&authz.DestinationPort{From: 8080, To: 8081}) {
 		t.Errorf("%#v", got)
 	}
 }

@@ -33,7 +33,8 @@ func fastCheckKnownFields(rules *rbacv3.RBAC) bool {
 // over many at once: 100,000 of them do not fit the processor's caches, so that each going through all of them counts. As with
 // surelyKnown, false is no verdict.
 func fastValidate(rules *rbacv3.RBAC) bool {
-	if _, known := rbacv3.RBAC_Action_name[int32(rules.GetAction())]; !known || !hasNoUnknownFields(rules) || rules.GetAuditLoggingOptions() != nil {
+	if _, known := rbacv3.RBAC_Action_name[int32(rules.GetAction())]; !known || !hasNoUnknownFields(rules) ||
+		rules.GetAuditLoggingOptions() != nil {
 		return false
 	}
 	policies := slices.Collect(maps.Values(rules.GetPolicies()))
@@ -53,7 +54,8 @@ func fastValidate(rules *rbacv3.RBAC) bool {
 var errFastCheckInconclusive = errors.New("not surely valid")
 
 func isKnownPolicy(p *rbacv3.Policy) bool {
-	return p != nil && hasNoUnknownFields(p) && p.GetCondition() == nil && p.GetCheckedCondition() == nil && p.GetCelConfig() == nil &&
+	return p != nil && hasNoUnknownFields(p) && p.GetCondition() == nil && p.GetCheckedCondition() == nil &&
+		p.GetCelConfig() == nil &&
 		allSatisfy(p.GetPermissions(), isKnownPermission) && allSatisfy(p.GetPrincipals(), isKnownPrincipal)
 }
 
@@ -75,9 +77,11 @@ func isKnownPermission(p *rbacv3.Permission) bool {
 	}
 	switch rule := p.GetRule().(type) {
 	case *rbacv3.Permission_AndRules:
-		return rule.AndRules != nil && hasNoUnknownFields(rule.AndRules) && allSatisfy(rule.AndRules.GetRules(), isKnownPermission)
+		return rule.AndRules != nil && hasNoUnknownFields(rule.AndRules) &&
+			allSatisfy(rule.AndRules.GetRules(), isKnownPermission)
 	case *rbacv3.Permission_OrRules:
-		return rule.OrRules != nil && hasNoUnknownFields(rule.OrRules) && allSatisfy(rule.OrRules.GetRules(), isKnownPermission)
+		return rule.OrRules != nil && hasNoUnknownFields(rule.OrRules) &&
+			allSatisfy(rule.OrRules.GetRules(), isKnownPermission)
 	case *rbacv3.Permission_NotRule:
 		return isKnownPermission(rule.NotRule)
 	case *rbacv3.Permission_Any, *rbacv3.Permission_DestinationPort:
@@ -137,7 +141,8 @@ func isKnownStringMatcher(m *matcherv3.StringMatcher) bool {
 		return false
 	}
 	switch match := m.GetMatchPattern().(type) {
-	case *matcherv3.StringMatcher_Exact, *matcherv3.StringMatcher_Prefix, *matcherv3.StringMatcher_Suffix, *matcherv3.StringMatcher_Contains:
+	case *matcherv3.StringMatcher_Exact, *matcherv3.StringMatcher_Prefix, *matcherv3.StringMatcher_Suffix,
+		*matcherv3.StringMatcher_Contains:
 		return true
 	case *matcherv3.StringMatcher_SafeRegex:
 		return match.SafeRegex != nil && hasNoUnknownFields(match.SafeRegex) && match.SafeRegex.GetEngineType() == nil

@@ -22,7 +22,8 @@ func TestFastCheckCoversAllMessageFields(t *testing.T) {
 		"ids":        &rbacv3.Principal_Set{},
 		"google_re2": &matcherv3.RegexMatcher{},
 		// Of the messages with a oneof, those outside of it.
-		"": &rbacv3.Permission{}, " ": &rbacv3.Principal{}, "  ": &routev3.HeaderMatcher{}, "   ": &matcherv3.StringMatcher{}, "    ": &matcherv3.FilterStateMatcher{}, "     ": &matcherv3.PathMatcher{},
+		"": &rbacv3.Permission{}, " ": &rbacv3.Principal{}, "  ": &routev3.HeaderMatcher{},
+		"   ": &matcherv3.StringMatcher{}, "    ": &matcherv3.FilterStateMatcher{}, "     ": &matcherv3.PathMatcher{},
 	} {
 		var got []string
 		fields := m.ProtoReflect().Descriptor().Fields()
@@ -35,7 +36,8 @@ func TestFastCheckCoversAllMessageFields(t *testing.T) {
 		}
 		slices.Sort(got)
 		if s := strings.Join(got, " "); s != strings.TrimSpace(want) {
-			t.Errorf("%s has messages in %q, fastCheckKnownFields knows of %q", m.ProtoReflect().Descriptor().Name(), s, want)
+			t.Errorf("%s has messages in %q, fastCheckKnownFields knows of %q",
+				m.ProtoReflect().Descriptor().Name(), s, want)
 		}
 	}
 }
@@ -53,8 +55,13 @@ func TestFastCheckFindsUnknownFields(t *testing.T) {
 		t.Fatal("fastCheckKnownFields gives up at what istiod writes")
 	}
 	for name, invalid := range map[string]*rbacv3.RBAC{
-		"action": {Action: 77}, "policy": {Policies: map[string]*rbacv3.Policy{"p": nil}}, "empty": {Policies: map[string]*rbacv3.Policy{"p": {}}},
-		"rule": {Policies: map[string]*rbacv3.Policy{"p": {Permissions: []*rbacv3.Permission{{}}, Principals: []*rbacv3.Principal{{}}}}},
+		"action": {Action: 77}, "policy": {Policies: map[string]*rbacv3.Policy{"p": nil}},
+		"empty": {Policies: map[string]*rbacv3.Policy{"p": {}}},
+		"rule": {
+			Policies: map[string]*rbacv3.Policy{
+				"p": {Permissions: []*rbacv3.Permission{{}}, Principals: []*rbacv3.Principal{{}}},
+			},
+		},
 	} {
 		if fastValidate(invalid) {
 			t.Errorf("%s: not valid, but fastValidate", name)
@@ -82,7 +89,10 @@ func forEachMessage(m protoreflect.Message, do func(protoreflect.Message)) {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch {
 		case f.IsMap():
-			v.Map().Range(func(_ protoreflect.MapKey, v protoreflect.Value) bool { forEachMessage(v.Message(), do); return true })
+			v.Map().Range(func(_ protoreflect.MapKey, v protoreflect.Value) bool {
+				forEachMessage(v.Message(), do)
+				return true
+			})
 		case f.Message() == nil:
 		case f.IsList():
 			for i := range v.List().Len() {

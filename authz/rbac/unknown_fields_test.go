@@ -23,7 +23,9 @@ func isUnknownFieldError(err error) bool {
 // extension that cannot be read.
 func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 	rules := func(permission, principal string) fixtureBlock {
-		return fixtureBlock{"rules:\n", `policies: {p: {permissions: [{` + permission + `}], principals: [{` + principal + `}]}}`}
+		return fixtureBlock{
+			"rules:\n", `policies: {p: {permissions: [{` + permission + `}], principals: [{` + principal + `}]}}`,
+		}
 	}
 	const anything, inputMatchers = `any: true`, `"@type": envoy.extensions.matching.input_matchers.`
 	for _, b := range []fixtureBlock{
@@ -34,12 +36,15 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 		{"rules:\n", `audit_logging_options: {logger_configs: [{audit_logger: {name: l,
           typed_config: {"@type": envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog}}}]}`},
 		treeBlock(matcherTreeYAML(headerInput, ipMatcherYAML(allowAction))),
-		treeBlock(matcherTreeYAML(networkInputPrefix+`FilterStateInput, key: k`, `custom_match: {name: m, typed_config: {"@type": xds.type.matcher.v3.ServerNameMatcher,
+		treeBlock(matcherTreeYAML(networkInputPrefix+`FilterStateInput, key: k`,
+			`custom_match: {name: m, typed_config: {"@type": xds.type.matcher.v3.ServerNameMatcher,
 			domain_matchers: [{domains: [a], on_match: `+allowAction+`}]}}`)),
 		treeBlock(allowIfYAML(networkInputPrefix+`SourceIPInput`,
-			`custom_match: {name: m, typed_config: {`+inputMatchers+`ip.v3.Ip, stat_prefix: s, cidr_ranges: [{address_prefix: 10.0.0.1}]}}`)),
+			`custom_match: {name: m, typed_config: {`+inputMatchers+
+				`ip.v3.Ip, stat_prefix: s, cidr_ranges: [{address_prefix: 10.0.0.1}]}}`)),
 		treeBlock(allowIfYAML(networkInputPrefix+`DynamicMetadataInput, filter: f, path: [{key: k}]`,
-			`custom_match: {name: m, typed_config: {`+inputMatchers+`metadata.v3.Metadata, value: {bool_match: true}}}`)),
+			`custom_match: {name: m, typed_config: {`+inputMatchers+
+				`metadata.v3.Metadata, value: {bool_match: true}}}`)),
 	} {
 		config := parseBlock(t, b)
 		if _, err := compileMessage(config); err != nil {
@@ -74,7 +79,8 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 func TestUnknownFieldInOneOfManyPolicies(t *testing.T) {
 	rules := &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{}}
 	for i := range 100 {
-		rules.Policies[fmt.Sprint("p", i)] = parseJSON(t, &rbacv3.Policy{}, `{"permissions": [{"any": true}], "principals": [{"any": true}]}`)
+		rules.Policies[fmt.Sprint("p", i)] = parseJSON(t, &rbacv3.Policy{},
+			`{"permissions": [{"any": true}], "principals": [{"any": true}]}`)
 	}
 	rules.Policies["p50"].ProtoReflect().SetUnknown(unknownFieldBytes)
 	if _, err := Compile(rules); !isUnknownFieldError(err) || !strings.HasPrefix(err.Error(), `policies["p50"]: `) {
@@ -84,12 +90,15 @@ func TestUnknownFieldInOneOfManyPolicies(t *testing.T) {
 
 // The search for unknown fields goes on behind a map of numbers, and into the extension of a string matcher.
 func TestUnknownFieldsInUnsupportedMessages(t *testing.T) {
-	cel := parseJSON(t, &rbacv3.Policy{}, `{"checked_condition": {"source_info": {"positions": {"1": 1}, "macro_calls": {"1": {}}}}}`)
+	cel := parseJSON(t, &rbacv3.Policy{},
+		`{"checked_condition": {"source_info": {"positions": {"1": 1}, "macro_calls": {"1": {}}}}}`)
 	cel.GetCheckedCondition().GetSourceInfo().GetMacroCalls()[1].ProtoReflect().SetUnknown(unknownFieldBytes)
 	custom := parseJSON(t, &rbacv3.Policy{}, `{"permissions": [{"url_path": {"path": {"custom": {"name": "c"}}}}]}`)
 	custom.GetPermissions()[0].GetUrlPath().GetPath().GetCustom().ProtoReflect().SetUnknown(unknownFieldBytes)
 	for _, p := range []*rbacv3.Policy{cel, custom} {
-		if err := rejectUnknownFields(&rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"p": p}}); !isUnknownFieldError(err) {
+		if err := rejectUnknownFields(&rbacv3.RBAC{
+			Policies: map[string]*rbacv3.Policy{"p": p},
+		}); !isUnknownFieldError(err) {
 			t.Errorf("%v: %v", p, err)
 		}
 	}

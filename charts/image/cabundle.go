@@ -20,7 +20,8 @@ func removeCompromisedRoots(bundle []byte) (kept []byte, removed []string) {
 			break
 		}
 		// What cannot be parsed is no root for the waypoint, either.
-		if c, err := x509.ParseCertificate(block.Bytes); err == nil && slices.Contains(compromisedRoots, c.Subject.CommonName) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil &&
+			slices.Contains(compromisedRoots, c.Subject.CommonName) {
 			removed = append(removed, c.Subject.CommonName)
 			continue
 		}

@@ -16,7 +16,8 @@ func newRootPEM(t *testing.T, name string) []byte {
 // Roots whose intermediates are compromised are not in the image; all others are.
 func TestCompromisedRootsAreRemoved(t *testing.T) {
 	good, other := newRootPEM(t, "Good Root"), newRootPEM(t, "Other Root")
-	kept, removed := removeCompromisedRoots(slices.Concat(good, newRootPEM(t, "AAA Certificate Services"), other, newRootPEM(t, "emSign ECC Root CA - G3")))
+	kept, removed := removeCompromisedRoots(slices.Concat(good, newRootPEM(t, "AAA Certificate Services"), other,
+		newRootPEM(t, "emSign ECC Root CA - G3")))
 	if !bytes.Equal(kept, slices.Concat(good, other)) || !slices.Equal(removed, compromisedRoots) {
 		t.Errorf("left out %q, kept %s", removed, kept)
 	}

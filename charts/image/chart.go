@@ -74,11 +74,15 @@ func buildChart(tag string, created time.Time) (packed, artifact []byte, err err
 	if err != nil {
 		return nil, nil, fmt.Errorf("invalid Chart.yaml: %w", err)
 	}
-	image, err := partial.CompressedToImage(chartArtifact{config: config, content: static.NewLayer(packed, chartLayerType)})
+	image, err := partial.CompressedToImage(chartArtifact{
+		config: config, content: static.NewLayer(packed, chartLayerType),
+	})
 	if err != nil {
 		return nil, nil, err
 	}
-	top := mutate.IndexAddendum{Add: image, Descriptor: v1.Descriptor{Annotations: nameAnnotations(repository, version)}}
+	top := mutate.IndexAddendum{
+		Add: image, Descriptor: v1.Descriptor{Annotations: nameAnnotations(repository, version)},
+	}
 	artifact, err = layoutTarball(top, nil, created)
 	return packed, artifact, err
 }

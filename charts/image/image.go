@@ -99,7 +99,8 @@ func newImage(binary []byte, arch, version string, o options) (v1.Image, error) 
 			WorkingDir: "/", // the agent's paths are relative to it
 			Labels: map[string]string{
 				"org.opencontainers.image.title": "gowaypoint", "org.opencontainers.image.version": version,
-				"org.opencontainers.image.source": "https://github.com/gowaypoint/gowaypoint", "org.opencontainers.image.licenses": "Apache-2.0",
+				"org.opencontainers.image.source":   "https://github.com/gowaypoint/gowaypoint",
+				"org.opencontainers.image.licenses": "Apache-2.0",
 			},
 		},
 	})
@@ -163,7 +164,8 @@ func hexDigest(data []byte) string {
 func blobPath(digest string) string { return "blobs/" + strings.Replace(digest, ":", "/", 1) }
 
 // reference is the part of the grammar of image names that the checks below need: [host[:port]/]path[/path…]:tag.
-var imageRefPattern = regexp.MustCompile(`^([a-zA-Z0-9.-]+(?::[0-9]+)?/)?[a-z0-9]+(?:[._-]+[a-z0-9]+)*(?:/[a-z0-9]+(?:[._-]+[a-z0-9]+)*)*:[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$`)
+var imageRefPattern = regexp.MustCompile(
+	`^([a-zA-Z0-9.-]+(?::[0-9]+)?/)?[a-z0-9]+(?:[._-]+[a-z0-9]+)*(?:/[a-z0-9]+(?:[._-]+[a-z0-9]+)*)*:[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$`)
 
 // splitTag separates the version from the repository. A name without a slash is refused: istiod uses the annotation
 // sidecar.istio.io/proxyImage only if it has one, and would run Envoy without a word.
@@ -203,7 +205,8 @@ func checkBinary(binary []byte, platform string) (string, error) {
 		return "", fmt.Errorf("-binary is built for %s: must be linux/amd64 or linux/arm64", f.Machine)
 	}
 	if platform != "" && platform != actual {
-		return "", fmt.Errorf("-binary is built for %s, but -platform is %s: rebuild it with the matching GOOS and GOARCH", actual, platform)
+		return "", fmt.Errorf("-binary is built for %s, but -platform is %s: rebuild it with the matching "+
+			"GOOS and GOARCH", actual, platform)
 	}
 	for _, p := range f.Progs {
 		if p.Type == elf.PT_INTERP {

@@ -21,12 +21,16 @@ import (
 func writeELFStub(t *testing.T, machine elf.Machine, segment elf.ProgType) string {
 	t.Helper()
 	head := elf.Header64{
-		Ident: [elf.EI_NIDENT]byte{0x7f, 'E', 'L', 'F', byte(elf.ELFCLASS64), byte(elf.ELFDATA2LSB), byte(elf.EV_CURRENT)},
-		Type:  uint16(elf.ET_EXEC), Machine: uint16(machine), Version: uint32(elf.EV_CURRENT),
-		Ehsize: uint16(binary.Size(elf.Header64{})), Phoff: uint64(binary.Size(elf.Header64{})), Phentsize: uint16(binary.Size(elf.Prog64{})), Phnum: 1,
+		Ident: [elf.EI_NIDENT]byte{
+			0x7f, 'E', 'L', 'F', byte(elf.ELFCLASS64), byte(elf.ELFDATA2LSB), byte(elf.EV_CURRENT),
+		},
+		Type: uint16(elf.ET_EXEC), Machine: uint16(machine), Version: uint32(elf.EV_CURRENT),
+		Ehsize: uint16(binary.Size(elf.Header64{})), Phoff: uint64(binary.Size(elf.Header64{})),
+		Phentsize: uint16(binary.Size(elf.Prog64{})), Phnum: 1,
 	}
 	var b bytes.Buffer
-	if err := errors.Join(binary.Write(&b, binary.LittleEndian, head), binary.Write(&b, binary.LittleEndian, elf.Prog64{Type: uint32(segment)})); err != nil {
+	if err := errors.Join(binary.Write(&b, binary.LittleEndian, head),
+		binary.Write(&b, binary.LittleEndian, elf.Prog64{Type: uint32(segment)})); err != nil {
 		t.Fatal(err)
 	}
 	out := filepath.Join(t.TempDir(), "program")
@@ -103,7 +107,10 @@ func TestImageContents(t *testing.T) {
 				t.Fatal(err)
 			}
 			args := func(out string) []string {
-				return []string{"-binary", binary, "-tag", "gowaypoint/waypoint:1.2.3", "-platform", "linux/" + arch, "-ca", ca, "-out", out}
+				return []string{
+					"-binary", binary, "-tag", "gowaypoint/waypoint:1.2.3", "-platform", "linux/" + arch, "-ca",
+					ca, "-out", out,
+				}
 			}
 			first, second := filepath.Join(dir, "1.tar"), filepath.Join(dir, "2.tar")
 			if err := run(args(first), "1700000000"); err != nil {
@@ -111,7 +118,8 @@ func TestImageContents(t *testing.T) {
 			}
 			// The input's own times and modes are not in the image.
 			later := time.Now().Add(time.Hour)
-			if err := errors.Join(os.Chtimes(binary, later, later), os.Chmod(binary, 0o700), run(args(second), "1700000000")); err != nil {
+			if err := errors.Join(os.Chtimes(binary, later, later), os.Chmod(binary, 0o700),
+				run(args(second), "1700000000")); err != nil {
 				t.Fatal(err)
 			}
 			raw, again := readFile(t, first), readFile(t, second)
@@ -123,7 +131,8 @@ func TestImageContents(t *testing.T) {
 			if !slices.IsSorted(names) {
 				t.Errorf("not sorted: %v", names)
 			}
-			if got := decodeJSON[map[string]string](t, files["oci-layout"].data); len(got) != 1 || got["imageLayoutVersion"] != "1.0.0" {
+			if got := decodeJSON[map[string]string](t, files["oci-layout"].data); len(got) != 1 ||
+				got["imageLayoutVersion"] != "1.0.0" {
 				t.Errorf("oci-layout %s", got)
 			}
 			ix := decodeJSON[index](t, files["index.json"].data)
@@ -131,7 +140,8 @@ func TestImageContents(t *testing.T) {
 				t.Fatalf("index %+v", ix)
 			}
 			at := ix.Manifests[0]
-			if *at.Platform != (platform{arch, "linux"}) || at.Annotations["org.opencontainers.image.ref.name"] != "1.2.3" ||
+			if *at.Platform != (platform{arch, "linux"}) ||
+				at.Annotations["org.opencontainers.image.ref.name"] != "1.2.3" ||
 				at.Annotations["io.containerd.image.name"] != "docker.io/gowaypoint/waypoint:1.2.3" {
 				t.Errorf("index entry %+v", at)
 			}
@@ -142,7 +152,8 @@ func TestImageContents(t *testing.T) {
 			c := decodeJSON[imageConfig](t, resolveBlob(t, files, m.Config, configType))
 			packed := resolveBlob(t, files, m.Layers[0], layerType)
 			docker := decodeJSON[[]dockerManifest](t, files["manifest.json"].data)
-			if len(docker) != 1 || docker[0].Config != blobPath(m.Config.Digest) || !slices.Equal(docker[0].Layers, []string{blobPath(m.Layers[0].Digest)}) ||
+			if len(docker) != 1 || docker[0].Config != blobPath(m.Config.Digest) ||
+				!slices.Equal(docker[0].Layers, []string{blobPath(m.Layers[0].Digest)}) ||
 				!slices.Equal(docker[0].RepoTags, []string{"gowaypoint/waypoint:1.2.3"}) {
 				t.Errorf("manifest.json %+v", docker)
 			}
@@ -157,7 +168,8 @@ func TestImageContents(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if want := []string{"sha256:" + hexDigest(layer)}; c.RootFS.Type != "layers" || !slices.Equal(c.RootFS.DiffIDs, want) {
+			if want := []string{"sha256:" + hexDigest(layer)}; c.RootFS.Type != "layers" ||
+				!slices.Equal(c.RootFS.DiffIDs, want) {
 				t.Errorf("rootfs %+v, want diff ids %v", c.RootFS, want)
 			}
 			checkLayer(t, layer, content)
@@ -180,12 +192,14 @@ func checkConfig(t *testing.T, c imageConfig, arch string, binary []byte) {
 		t.Errorf("config %+v", c)
 	}
 	r := c.Config
-	if r.User != "1337:1337" || r.WorkingDir != "/" || !slices.Equal(r.Entrypoint, []string{"/usr/local/bin/pilot-agent"}) {
+	if r.User != "1337:1337" || r.WorkingDir != "/" ||
+		!slices.Equal(r.Entrypoint, []string{"/usr/local/bin/pilot-agent"}) {
 		t.Errorf("config %+v", r)
 	}
-	if !slices.Contains(r.Env, "ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:"+hexDigest(binary)) || !slices.ContainsFunc(r.Env, func(e string) bool {
-		return strings.HasPrefix(e, "PATH=/usr/local/bin:")
-	}) {
+	if !slices.Contains(r.Env, "ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:"+hexDigest(binary)) ||
+		!slices.ContainsFunc(r.Env, func(e string) bool {
+			return strings.HasPrefix(e, "PATH=/usr/local/bin:")
+		}) {
 		t.Errorf("env %v", r.Env)
 	}
 	if r.Labels["org.opencontainers.image.version"] != "1.2.3" {
@@ -229,14 +243,16 @@ func checkLayer(t *testing.T, layer, binary []byte) {
 			continue
 		}
 		h := f.header
-		if h.Typeflag != want.kind || h.Mode != want.mode || h.Uid != want.uid || h.Gid != want.gid || string(f.data) != want.data {
+		if h.Typeflag != want.kind || h.Mode != want.mode || h.Uid != want.uid || h.Gid != want.gid ||
+			string(f.data) != want.data {
 			t.Errorf("%s: type %c, mode %o, owner %d:%d, %d bytes", name, h.Typeflag, h.Mode, h.Uid, h.Gid, len(f.data))
 		}
 	}
 	if files["usr/local/bin/waypoint"].header.Linkname != "usr/local/bin/pilot-agent" {
 		t.Error("waypoint is a link to", files["usr/local/bin/waypoint"].header.Linkname)
 	}
-	if !strings.Contains(string(files["etc/passwd"].data), "istio-proxy:x:1337:1337:") || !strings.Contains(string(files["etc/group"].data), "istio-proxy:x:1337:") {
+	if !strings.Contains(string(files["etc/passwd"].data), "istio-proxy:x:1337:1337:") ||
+		!strings.Contains(string(files["etc/group"].data), "istio-proxy:x:1337:") {
 		t.Error("nobody is called istio-proxy")
 	}
 }
@@ -244,8 +260,10 @@ func checkLayer(t *testing.T, layer, binary []byte) {
 // What would make an image that does not start, or that istiod does not take, is refused with the flag's name.
 func TestInvalidFlagsAreRejected(t *testing.T) {
 	dir := t.TempDir()
-	amd64, script, windows := writeELFStub(t, elf.EM_X86_64, elf.PT_LOAD), filepath.Join(dir, "script"), filepath.Join(dir, "waypoint.exe")
-	if err := errors.Join(os.WriteFile(script, []byte("#!/bin/sh\n"), 0o600), os.WriteFile(windows, []byte("MZ\x90\x00"), 0o600)); err != nil {
+	amd64, script, windows := writeELFStub(t, elf.EM_X86_64, elf.PT_LOAD), filepath.Join(dir, "script"),
+		filepath.Join(dir, "waypoint.exe")
+	if err := errors.Join(os.WriteFile(script, []byte("#!/bin/sh\n"), 0o600),
+		os.WriteFile(windows, []byte("MZ\x90\x00"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	out := filepath.Join(dir, "image.tar")
@@ -278,18 +296,21 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 			}
 		})
 	}
-	if err := run([]string{"-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, "yesterday"); err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
+	if err := run([]string{"-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, "yesterday"); err == nil ||
+		!strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
 		t.Errorf("error %v", err)
 	}
 	if _, err := os.Stat(out); err == nil {
 		t.Error("a refused image was written")
 	}
-	if err := run([]string{"-binary", amd64, "-tag", "registry.example:5000/b:1", "-out", out, "-ca", ""}, ""); err != nil {
+	if err := run([]string{"-binary", amd64, "-tag", "registry.example:5000/b:1", "-out", out, "-ca", ""},
+		""); err != nil {
 		t.Fatal(err)
 	}
 	files, _ := untar(t, readFile(t, out))
 	at := decodeJSON[index](t, files["index.json"].data).Manifests[0]
-	if name := at.Annotations["io.containerd.image.name"]; name != "registry.example:5000/b:1" || *at.Platform != (platform{"amd64", "linux"}) {
+	if name := at.Annotations["io.containerd.image.name"]; name != "registry.example:5000/b:1" ||
+		*at.Platform != (platform{"amd64", "linux"}) {
 		t.Errorf("containerd's name is %s, platform %v", name, at.Platform)
 	}
 }

@@ -15,7 +15,8 @@ import (
 func TestMultiArchIndex(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "image.tar")
 	arm64, amd64 := writeELFStub(t, elf.EM_AARCH64, elf.PT_LOAD), writeELFStub(t, elf.EM_X86_64, elf.PT_LOAD)
-	if err := run([]string{"-binary", arm64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, ""); err != nil {
+	if err := run([]string{"-binary", arm64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""},
+		""); err != nil {
 		t.Fatal(err)
 	}
 	files, _ := untar(t, readFile(t, out))
@@ -29,16 +30,19 @@ func TestMultiArchIndex(t *testing.T) {
 		arch, binary string
 	}{{"arm64", arm64}, {"amd64", amd64}} {
 		at := images.Manifests[i]
-		if *at.Platform != (platform{want.arch, "linux"}) || !slices.Equal(docker[i].RepoTags, []string{"a/b:1", "a/b:1-" + want.arch}) {
+		if *at.Platform != (platform{want.arch, "linux"}) ||
+			!slices.Equal(docker[i].RepoTags, []string{"a/b:1", "a/b:1-" + want.arch}) {
 			t.Errorf("image %+v, for docker %v", at, docker[i].RepoTags)
 		}
 		m := decodeJSON[manifest](t, resolveBlob(t, files, at, manifestType))
 		c := decodeJSON[imageConfig](t, resolveBlob(t, files, m.Config, configType))
-		if c.Architecture != want.arch || !slices.Contains(c.Config.Env, "ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:"+hexDigest(readFile(t, want.binary))) {
+		if c.Architecture != want.arch || !slices.Contains(c.Config.Env,
+			"ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:"+hexDigest(readFile(t, want.binary))) {
 			t.Errorf("config %+v", c)
 		}
 	}
-	if err := run([]string{"-binary", amd64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, ""); err == nil || !strings.Contains(err.Error(), "two binaries were given for "+
+	if err := run([]string{"-binary", amd64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""},
+		""); err == nil || !strings.Contains(err.Error(), "two binaries were given for "+
 		"linux/amd64") {
 		t.Errorf("error %v", err)
 	}
@@ -52,11 +56,13 @@ func TestChartArtifact(t *testing.T) {
 		t.Fatal(err)
 	}
 	files, _ := untar(t, readFile(t, out))
-	m := decodeJSON[manifest](t, resolveBlob(t, files, decodeJSON[index](t, files["index.json"].data).Manifests[0], manifestType))
+	m := decodeJSON[manifest](t,
+		resolveBlob(t, files, decodeJSON[index](t, files["index.json"].data).Manifests[0], manifestType))
 	if got := resolveBlob(t, files, m.Layers[0], chartLayerType); !bytes.Equal(got, readFile(t, packed)) {
 		t.Error("the layer is not the packed chart")
 	}
-	if got := string(resolveBlob(t, files, m.Config, chartConfigType)); !strings.Contains(got, `"appVersion":"9.8.7"`) || !strings.Contains(got, `"version":"9.8.7"`) {
+	if got := string(resolveBlob(t, files, m.Config, chartConfigType)); !strings.Contains(got,
+		`"appVersion":"9.8.7"`) || !strings.Contains(got, `"version":"9.8.7"`) {
 		t.Errorf("config %s", got)
 	}
 	zip, err := gzip.NewReader(bytes.NewReader(readFile(t, packed)))
@@ -68,7 +74,8 @@ func TestChartArtifact(t *testing.T) {
 		t.Fatal(err)
 	}
 	content, _ := untar(t, raw)
-	if !strings.Contains(string(content["waypoint/Chart.yaml"].data), "\nversion: 9.8.7\nappVersion: 9.8.7\n") || len(content["waypoint/templates/deployment.yaml"].data) == 0 {
+	if !strings.Contains(string(content["waypoint/Chart.yaml"].data), "\nversion: 9.8.7\nappVersion: 9.8.7\n") ||
+		len(content["waypoint/templates/deployment.yaml"].data) == 0 {
 		t.Error("the package is not the chart of that version")
 	}
 }

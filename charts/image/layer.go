@@ -36,7 +36,10 @@ func buildLayer(binary []byte, o options) (v1.Layer, error) {
 		{path: agentPath, mode: 0o755, data: binary},
 		{path: "usr/local/bin/waypoint", mode: 0o755, linkTarget: agentPath},
 		// Names for the ids, for tools that show them.
-		{path: "etc/passwd", mode: 0o644, data: []byte("root:x:0:0:root:/:/sbin/nologin\nistio-proxy:x:1337:1337:istio-proxy:/:/sbin/nologin\n")},
+		{
+			path: "etc/passwd", mode: 0o644,
+			data: []byte("root:x:0:0:root:/:/sbin/nologin\nistio-proxy:x:1337:1337:istio-proxy:/:/sbin/nologin\n"),
+		},
 		{path: "etc/group", mode: 0o644, data: []byte("root:x:0:\nistio-proxy:x:1337:\n")},
 		// Where the pod mounts volumes. Runtimes would make them, but not all on a read-only root. What is written to belongs to
 		// the proxy and to group 0, which any user that OpenShift picks is in.
@@ -88,7 +91,10 @@ func writeTar(w io.Writer, files []tarEntry, modified time.Time) error {
 
 	out := tar.NewWriter(w)
 	for _, f := range sorted {
-		h := &tar.Header{Name: f.path, Mode: f.mode, Uid: f.uid, Gid: f.gid, Size: int64(len(f.data)), ModTime: modified, Typeflag: tar.TypeReg, Format: tar.FormatUSTAR}
+		h := &tar.Header{
+			Name: f.path, Mode: f.mode, Uid: f.uid, Gid: f.gid, Size: int64(len(f.data)), ModTime: modified,
+			Typeflag: tar.TypeReg, Format: tar.FormatUSTAR,
+		}
 		switch {
 		case strings.HasSuffix(f.path, "/"):
 			h.Typeflag = tar.TypeDir

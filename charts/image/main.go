@@ -48,7 +48,9 @@ func run(args []string, epoch string) error {
 	if flags.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
-	for name, missing := range map[string]bool{"binary": len(binaries) == 0 && *chart == "", "tag": *tag == "", "out": *out == ""} {
+	for name, missing := range map[string]bool{
+		"binary": len(binaries) == 0 && *chart == "", "tag": *tag == "", "out": *out == "",
+	} {
 		if missing {
 			return fmt.Errorf("-%s is required; see -help", name)
 		}
@@ -71,7 +73,8 @@ func run(args []string, epoch string) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(os.WriteFile(*chart, packed, 0o644), os.WriteFile(*out, artifact, 0o644)) //nolint:gosec // a chart is no secret
+		return errors.Join(os.WriteFile(*chart, packed, 0o644),
+			os.WriteFile(*out, artifact, 0o644)) //nolint:gosec // a chart is no secret
 	}
 	for _, name := range binaries {
 		binary, err := os.ReadFile(name)

@@ -25,7 +25,8 @@ type specMessages map[string]string
 func loadAPI() (apiSchema, specMessages) {
 	a, r := apiSchema{}, specMessages{}
 	for _, m := range []proto.Message{
-		&networking.VirtualService{}, &networking.DestinationRule{}, &networking.ServiceEntry{}, &networking.WorkloadEntry{},
+		&networking.VirtualService{}, &networking.DestinationRule{}, &networking.ServiceEntry{},
+		&networking.WorkloadEntry{},
 		&telemetry.Telemetry{}, &security.RequestAuthentication{}, &security.AuthorizationPolicy{}, &mesh.MeshConfig{},
 	} {
 		d := m.ProtoReflect().Descriptor()

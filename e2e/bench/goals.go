@@ -18,12 +18,15 @@ func Goals() []Target {
 func httpOverheadTarget(what, row, floor string, limit float64) Target {
 	of := func(subject string) func(summaryLookup) (float64, bool) {
 		return func(f summaryLookup) (float64, bool) {
-			v := pairedMedian(f(row, subject).samples, f(floor, subject).samples, func(a, b *Sample) float64 { return ratio(a.CPUMicrosPerReq, b.CPUMicrosPerReq) })
+			v := pairedMedian(f(row, subject).samples, f(floor, subject).samples, func(a, b *Sample) float64 {
+				return ratio(a.CPUMicrosPerReq, b.CPUMicrosPerReq)
+			})
 			return v, v > 0
 		}
 	}
 	return Target{
-		Description: "CPU for HTTP relative to the same bytes over TCP, " + what, Rows: []string{row, floor}, Unit: UnitRatio, Limit: limit, IsRatio: true,
+		Description: "CPU for HTTP relative to the same bytes over TCP, " + what, Rows: []string{row, floor},
+		Unit: UnitRatio, Limit: limit, IsRatio: true,
 		measuredValue: of(SubjectWaypoint), referenceValue: of(SubjectEnvoy),
 	}
 }

@@ -32,12 +32,24 @@ func growthBenchmarks() []growthBenchmark {
 		{"services: memory allocated by `/config_dump`", "./waypoint/admin", "BenchmarkDumpLargeListener", "B/op"},
 		{"regex routes on one 50 KB value: time per request", route, "BenchmarkRoutesByRegex", "ns/op"},
 		{"routes with an exact header match: time per request", route, "BenchmarkRoutesByHeader", "ns/op"},
-		{"endpoints failing one by one, with a request after each: total time", cluster, "BenchmarkSequentialEjections", "ns/op"},
+		{
+			"endpoints failing one by one, with a request after each: total time", cluster,
+			"BenchmarkSequentialEjections", "ns/op",
+		},
 		{"endpoints with unequal weights: time to pick one", cluster, "BenchmarkPickByWeight/random", "ns/op"},
-		{"endpoints: time to validate and compile a change to one", config, "BenchmarkLargeAssignmentUpdate", "cpu-ms/op"},
+		{
+			"endpoints: time to validate and compile a change to one", config,
+			"BenchmarkLargeAssignmentUpdate", "cpu-ms/op",
+		},
 		{"endpoints: time to activate a change to one", cluster, "BenchmarkOneEndpointChanges", "ns/op"},
-		{"client-service pairs: time to record a request's metrics", "./telemetry/metrics", "BenchmarkObserveManyPeerPairs", "ns/op"},
-		{"per-connection rate limits, of which one applies: memory for a connection's first request", "./waypoint/filters/localratelimit", "BenchmarkNewConnection", "B/op"},
+		{
+			"client-service pairs: time to record a request's metrics", "./telemetry/metrics",
+			"BenchmarkObserveManyPeerPairs", "ns/op",
+		},
+		{
+			"per-connection rate limits, of which one applies: memory for a connection's first request",
+			"./waypoint/filters/localratelimit", "BenchmarkNewConnection", "B/op",
+		},
 	}
 }
 
@@ -60,7 +72,9 @@ func MeasureGrowth(ctx context.Context, root string) ([]Growth, error) {
 		names = append(names, name)
 	}
 	slices.Sort(packages)
-	args := append([]string{"test", "-run=^$", "-benchtime=50ms", "-count=2", "-p=1", "-bench=^(" + strings.Join(names, "|") + ")$"}, slices.Compact(packages)...)
+	args := append([]string{
+		"test", "-run=^$", "-benchtime=50ms", "-count=2", "-p=1", "-bench=^(" + strings.Join(names, "|") + ")$",
+	}, slices.Compact(packages)...)
 	cmd := exec.CommandContext(ctx, "go", args...) //nolint:gosec // our own packages
 	cmd.Dir = root
 	text, err := cmd.CombinedOutput()
@@ -77,7 +91,8 @@ func MeasureGrowth(ctx context.Context, root string) ([]Growth, error) {
 	return out, nil
 }
 
-var benchmarkLineRegexp = regexp.MustCompile(`(?m)^(Benchmark\S+)/(\d+)(?:-\d+)?\s+\d+\s+(.*)$`) //nolint:gochecknoglobals // constant
+var benchmarkLineRegexp = regexp.MustCompile(
+	`(?m)^(Benchmark\S+)/(\d+)(?:-\d+)?\s+\d+\s+(.*)$`) //nolint:gochecknoglobals // constant
 
 // read finds the line's figures in what the benchmarks have printed.
 func (l growthBenchmark) parseOutput(text []byte) (Growth, error) {
@@ -100,7 +115,8 @@ func (l growthBenchmark) parseOutput(text []byte) (Growth, error) {
 		}
 	}
 	if len(cost) != len(g.Sizes) {
-		return g, fmt.Errorf("%s has figures in %s for %d sizes, want %d:\n%s", l.benchmark, l.unit, len(cost), len(g.Sizes), text)
+		return g, fmt.Errorf("%s has figures in %s for %d sizes, want %d:\n%s", l.benchmark, l.unit, len(cost),
+			len(g.Sizes), text)
 	}
 	i := 0
 	for size := range cost {
@@ -119,7 +135,9 @@ func (r *Report) checkGrowth() []string {
 	var bad []string
 	for _, g := range r.Growth {
 		if f := g.Factor(); f > maxGrowthFactor {
-			bad = append(bad, fmt.Sprintf("%d %s: %s, and %s for a tenth of them; that is %.1f times more than in proportion", g.Sizes[2], g.Description, g.formatCost(2), g.formatCost(1), f))
+			bad = append(bad,
+				fmt.Sprintf("%d %s: %s, and %s for a tenth of them; that is %.1f times more than in proportion",
+					g.Sizes[2], g.Description, g.formatCost(2), g.formatCost(1), f))
 		}
 	}
 	return bad
@@ -165,7 +183,8 @@ Growth is the increase in cost over the last step, divided by the increase in si
 |---|---|---|---|---|
 `, maxGrowthFactor)
 	for _, g := range r.Growth {
-		p("| %s %s | %s | %s | %s | %.2f |\n", formatThousands(g.Sizes[2]), g.Description, g.formatCost(0), g.formatCost(1), g.formatCost(2), g.Factor())
+		p("| %s %s | %s | %s | %s | %.2f |\n", formatThousands(g.Sizes[2]), g.Description, g.formatCost(0),
+			g.formatCost(1), g.formatCost(2), g.Factor())
 	}
 }
 

@@ -26,7 +26,8 @@ func TestGrowth(t *testing.T) {
 		t.Errorf("%+v, factor %v", g, g.Factor())
 	}
 	r := &Report{Growth: []Growth{g, {Description: "flat", Sizes: g.Sizes, Cost: [3]float64{1, 1, 1}}}}
-	if bad := r.Check(nil, true); len(bad) != 1 || !strings.Contains(bad[0], "10000 endpoints: a pick: 5.05 µs, and 50 ns for a tenth of them; that is 10.0 times more than in proportion") {
+	if bad := r.Check(nil, true); len(bad) != 1 || !strings.Contains(bad[0],
+		"10000 endpoints: a pick: 5.05 µs, and 50 ns for a tenth of them; that is 10.0 times more than in proportion") {
 		t.Errorf("%q", bad)
 	}
 	var b strings.Builder
@@ -36,7 +37,8 @@ func TestGrowth(t *testing.T) {
 	if want := "| 10,000 endpoints: a pick | 40 ns | 50 ns | 5.05 µs | 10.00 |\n"; !strings.Contains(b.String(), want) {
 		t.Errorf("no %q in:\n%s", want, b.String())
 	}
-	if _, err := (growthBenchmark{benchmark: "BenchmarkNone", unit: "ns/op"}).parseOutput([]byte(benchmarkOutput)); err == nil {
+	if _, err := (growthBenchmark{benchmark: "BenchmarkNone",
+		unit: "ns/op"}).parseOutput([]byte(benchmarkOutput)); err == nil {
 		t.Error("a benchmark that is not there has figures")
 	}
 }

@@ -42,7 +42,9 @@ func NewLab() (*Lab, error) {
 		return nil, err
 	}
 	l := &Lab{Warmup: time.Second, Window: 3 * time.Second, ca: ca}
-	for account, id := range map[string]**testmesh.Identity{"client": &l.client, "helloworld": &l.pod, "waypoint": &l.waypoint, "stranger": &l.deniedClient} {
+	for account, id := range map[string]**testmesh.Identity{
+		"client": &l.client, "helloworld": &l.pod, "waypoint": &l.waypoint, "stranger": &l.deniedClient,
+	} {
 		if *id, err = ca.Issue("default", account); err != nil {
 			return nil, err
 		}
@@ -127,18 +129,25 @@ func (l *Lab) Measure(ctx context.Context, s proxyproc.Subject, row Row) (*Sampl
 }
 
 // measure runs a row with the proxy on these processors; shared: some of them are the load's too.
-func (l *Lab) measureOnCPUs(ctx context.Context, s proxyproc.Subject, row Row, cpus []int, shared bool) (sample *Sample, err error) {
+func (l *Lab) measureOnCPUs(
+	ctx context.Context, s proxyproc.Subject, row Row, cpus []int, shared bool,
+) (sample *Sample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.Warmup+l.Window+5*time.Minute)
 	defer cancel()
-	c := testmesh.Config{Listen: l.hostAddr(3), Pod: l.hostAddr(2), VIP: netip.AddrFrom4([4]byte{10, 96, 0, 1}), Policy: row.Policy, Port: row.Port}
-	b, err := backend.Start(netip.AddrPortFrom(c.Pod, testmesh.HBONEPort).String(), netip.AddrPortFrom(c.Pod, testmesh.ServicePort).String(),
+	c := testmesh.Config{
+		Listen: l.hostAddr(3), Pod: l.hostAddr(2), VIP: netip.AddrFrom4([4]byte{10, 96, 0, 1}),
+		Policy: row.Policy, Port: row.Port,
+	}
+	b, err := backend.Start(netip.AddrPortFrom(c.Pod, testmesh.HBONEPort).String(),
+		netip.AddrPortFrom(c.Pod, testmesh.ServicePort).String(),
 		l.pod.TLSConfig(l.waypoint.SPIFFE))
 	if err != nil {
 		return nil, err
 	}
 	defer b.Close()
 	target := load.Target{
-		Addr: c.Address(), TLS: l.client.TLSConfig(l.waypoint.SPIFFE), Authority: c.Authority(), Host: "helloworld:8080",
+		Addr: c.Address(), TLS: l.client.TLSConfig(l.waypoint.SPIFFE), Authority: c.Authority(),
+		Host:      "helloworld:8080",
 		LocalAddr: &net.TCPAddr{IP: l.hostAddr(1).AsSlice()},
 	}
 	get := defaultRequest(target)
@@ -148,13 +157,18 @@ func (l *Lab) measureOnCPUs(ctx context.Context, s proxyproc.Subject, row Row, c
 		}
 	}
 	if row.addFilter != nil {
-		e := filterSetup{isEnvoy: s.IsStockEnvoy, config: &c, target: target, request: get, backend: b, extProcAddr: netip.AddrPortFrom(l.hostAddr(5), 0)}
+		e := filterSetup{
+			isEnvoy: s.IsStockEnvoy, config: &c, target: target, request: get, backend: b,
+			extProcAddr: netip.AddrPortFrom(l.hostAddr(5), 0),
+		}
 		defer e.close()
 		if err := row.addFilter(ctx, &e); err != nil {
 			return nil, err
 		}
 	}
-	setup := proxyproc.Setup{Config: c, Identity: l.waypoint, RootPEM: l.ca.RootPEM, ClientAddr: l.hostAddr(1), CPUs: cpus}
+	setup := proxyproc.Setup{
+		Config: c, Identity: l.waypoint, RootPEM: l.ca.RootPEM, ClientAddr: l.hostAddr(1), CPUs: cpus,
+	}
 	sinks, err := l.startSinks(row, &setup)
 	if err != nil {
 		return nil, err
@@ -183,7 +197,8 @@ func (l *Lab) measureOnCPUs(ctx context.Context, s proxyproc.Subject, row Row, c
 	}
 	defer func() { load.CloseAll(se.conns) }()
 	if err := se.warmUp(ctx, row.warmUp); err != nil {
-		return nil, errors.Join(fmt.Errorf("%s does not answer as it should: %w\n%s", s.Name, err, proxy.Log()), sinks.stdoutError())
+		return nil, errors.Join(fmt.Errorf("%s does not answer as it should: %w\n%s", s.Name, err, proxy.Log()),
+			sinks.stdoutError())
 	}
 	runtime.GC() // the set-up's garbage is not the load's
 	err = row.run(ctx, se)
@@ -260,7 +275,8 @@ func (s *measurement) recordResult(r *load.Result, err error) error {
 	o.Requests, o.Seconds, o.RequestsPerSec = r.Requests, r.Elapsed.Seconds(), r.Rate()
 	proxy := s.endUsage.proxyCPU - s.startUsage.proxyCPU
 	o.CPUMicrosPerReq = micros(proxy) / float64(r.Requests)
-	o.P50Micros, o.P99Micros, o.P999Micros = micros(r.Latency.Quantile(0.5)), micros(r.Latency.Quantile(0.99)), micros(r.Latency.Quantile(0.999))
+	o.P50Micros, o.P99Micros, o.P999Micros = micros(r.Latency.Quantile(0.5)), micros(r.Latency.Quantile(0.99)),
+		micros(r.Latency.Quantile(0.999))
 	if r.ScheduleDelay != nil {
 		o.GeneratorLateP99 = micros(r.ScheduleDelay.Quantile(0.99))
 	}

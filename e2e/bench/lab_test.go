@@ -20,27 +20,36 @@ func TestRowsWithEnvoy(t *testing.T) {
 		t.Fatal(err)
 	}
 	lab.Warmup = 50 * time.Millisecond
-	rows := slices.Concat(http2Rows(), fairnessRows()[:1], tcpRows(), telemetryRows()[:2], wrkRows(), filterRows(), []Row{
-		{Name: "closed", run: closedLoop(2, 5)}, {Name: "open", run: openLoop(2, 5, 200)}, {Name: "churn", run: tunnelChurn(1, 5)},
-		{Name: "bodies", run: downloadLoop(1, 2, 1<<20)}, {Name: "downloads", run: concurrentDownloads(2, 5_000_000, 0)}, {Name: "fresh", run: connectionChurn(2)},
-		{Name: "uploads", Policy: testmesh.Policy{Method: "POST"}, warmUp: warmUpload, run: uploadLoop(1, 2, 1<<20)},
-	})
+	rows := slices.Concat(http2Rows(), fairnessRows()[:1], tcpRows(), telemetryRows()[:2], wrkRows(),
+		filterRows(), []Row{
+			{Name: "closed", run: closedLoop(2, 5)}, {Name: "open", run: openLoop(2, 5, 200)},
+			{Name: "churn", run: tunnelChurn(1, 5)},
+			{Name: "bodies", run: downloadLoop(1, 2, 1<<20)},
+			{Name: "downloads", run: concurrentDownloads(2, 5_000_000, 0)}, {Name: "fresh", run: connectionChurn(2)},
+			{
+				Name: "uploads", Policy: testmesh.Policy{Method: "POST"}, warmUp: warmUpload,
+				run: uploadLoop(1, 2, 1<<20),
+			},
+		})
 	for _, row := range rows {
 		t.Run(row.Name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 			defer cancel()
 			var s *Sample
 			err := errNoResponses
-			for lab.Window = 300 * time.Millisecond; errors.Is(err, errNoResponses) && lab.Window < 10*time.Second; lab.Window *= 4 { // a busy machine needs longer
+			for lab.Window = 300 * time.Millisecond; errors.Is(err, errNoResponses) &&
+				lab.Window < 10*time.Second; lab.Window *= 4 { // a busy machine needs longer
 				s, err = lab.Measure(ctx, proxyproc.Envoy(""), row)
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
-			if s.Requests == 0 || s.RequestsPerSec == 0 || s.P50Micros == 0 || s.P99Micros < s.P50Micros || s.Memory.Resident == 0 || s.UpstreamTunnels == 0 {
+			if s.Requests == 0 || s.RequestsPerSec == 0 || s.P50Micros == 0 || s.P99Micros < s.P50Micros ||
+				s.Memory.Resident == 0 || s.UpstreamTunnels == 0 {
 				t.Errorf("figures are missing: %+v", s)
 			}
-			if big := row.Name == "bodies" || row.Name == "downloads" || row.Name == "uploads"; big != (s.GigabitsPerSecond > 0) {
+			if big := row.Name == "bodies" || row.Name == "downloads" ||
+				row.Name == "uploads"; big != (s.GigabitsPerSecond > 0) {
 				t.Errorf("%v Gb/s", s.GigabitsPerSecond)
 			}
 		})

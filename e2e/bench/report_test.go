@@ -62,13 +62,23 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 		slack  bool
 		want   []string
 	}{
-		"good":                  {func([]*Sample) {}, false, nil},
-		"a ratio":               {func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, false, []string{"CPU per request, 396 concurrent requests: 0.120; asked for is ≤ 0.100"}},
-		"within the slack":      {func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, true, nil},
-		"beyond the slack":      {func(s []*Sample) { s[1].CPUMicrosPerReq = 14 }, true, []string{"0.140"}},
-		"megabytes":             {func(s []*Sample) { s[3].Memory.Resident = 31e6 }, false, []string{"31.0 MB; asked for is ≤ 30.0 MB"}},
-		"without the reference": {func(s []*Sample) { s[0].CPUMicrosPerReq = 0 }, false, []string{"requests: not measured (rows [4x99])"}},
-		"without allocations":   {func(s []*Sample) { s[1].AllocsPerReq = 0 }, false, []string{"Allocations per HTTP/1.1 request: not measured"}},
+		"good": {func([]*Sample) {}, false, nil},
+		"a ratio": {
+			func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, false,
+			[]string{"CPU per request, 396 concurrent requests: 0.120; asked for is ≤ 0.100"},
+		},
+		"within the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, true, nil},
+		"beyond the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 14 }, true, []string{"0.140"}},
+		"megabytes": {
+			func(s []*Sample) { s[3].Memory.Resident = 31e6 }, false, []string{"31.0 MB; asked for is ≤ 30.0 MB"},
+		},
+		"without the reference": {
+			func(s []*Sample) { s[0].CPUMicrosPerReq = 0 }, false, []string{"requests: not measured (rows [4x99])"},
+		},
+		"without allocations": {
+			func(s []*Sample) { s[1].AllocsPerReq = 0 }, false,
+			[]string{"Allocations per HTTP/1.1 request: not measured"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := &Report{Reference: SubjectEnvoy, Samples: good()}
@@ -107,7 +117,11 @@ func TestTargetsHaveRows(t *testing.T) {
 }
 
 func TestWriteMarkdownReport(t *testing.T) {
-	r := &Report{Reference: SubjectEnvoy, Samples: []*Sample{newSample("4x99", SubjectEnvoy, 100, 10_000, 1e6), newSample("4x99", SubjectWaypoint, 9, 100_000, 2e6)}}
+	r := &Report{
+		Reference: SubjectEnvoy, Samples: []*Sample{
+			newSample("4x99", SubjectEnvoy, 100, 10_000, 1e6), newSample("4x99", SubjectWaypoint, 9, 100_000, 2e6),
+		},
+	}
 	r.Summarize()
 	var b strings.Builder
 	if err := r.Write(&b, Rows(), "make bench"); err != nil {
@@ -158,7 +172,8 @@ func TestComparedRowsAreGrouped(t *testing.T) {
 		}
 		got = append(got, strings.Join(names, "+"))
 	}
-	if want := "policies-1+policies-10000 policies-100 telemetry-on-2x50+telemetry-off-2x50 2x50"; strings.Join(got, " ") != want {
+	if want := "policies-1+policies-10000 policies-100 telemetry-on-2x50+telemetry-off-2x50 2x50"; strings.Join(got,
+		" ") != want {
 		t.Errorf("got %v, want %s", got, want)
 	}
 }

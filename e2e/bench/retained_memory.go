@@ -18,7 +18,10 @@ const (
 
 // MeasureLeaving says how much memory stays after clients with idle tunnels have left, at most a minute later. It belongs to the table of growth.
 func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.Subject) (Growth, error) {
-	g := Growth{Description: "idle tunnels: memory retained a minute after they close", Unit: "MB", Sizes: [3]int{99, 990, 9900}}
+	g := Growth{
+		Description: "idle tunnels: memory retained a minute after they close", Unit: "MB",
+		Sizes: [3]int{99, 990, 9900},
+	}
 	_, err := l.measureOnCPUs(ctx, s, Row{Name: "leaving", run: func(ctx context.Context, s *measurement) error {
 		// What the first clients take stays, as it should: the code that serves them, and its pools.
 		if err := s.openAndCloseTunnels(ctx, g.Sizes[0]); err != nil {

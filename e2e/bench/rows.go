@@ -54,34 +54,74 @@ const (
 func Rows() []Row {
 	rows := []Row{
 		{Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", run: closedLoop(1, 1)},
-		{Name: "2x50", Description: "closed loop, 2 connections × 50 tunnels", InShortSet: true, run: closedLoop(2, 50)},
-		{Name: RowBusy, Description: "closed loop, 4 connections × 99 tunnels", InShortSet: true, run: closedLoop(4, 99)},
-		{Name: "50x8", Description: "closed loop, 50 connections × 8 tunnels", FullSetOnly: true, run: closedLoop(50, 8)},
-		{Name: "open-5000", Description: "open loop, 5,000 requests/s over 8 connections × 50 tunnels", InShortSet: true, run: openLoop(8, 50, 5000)},
-		{Name: "churn", Description: "a new tunnel for each request, 2 connections × 25 concurrent tunnels", InShortSet: true, run: tunnelChurn(2, 25)},
-		{Name: "tls-new", Description: "a new TLS connection for each request, 8 at a time", FullSetOnly: true, run: connectionChurn(8)},
-		{Name: RowNoTraffic, Description: "one service and no traffic", InShortSet: true, run: idleTunnels(0, 0)},
-		{Name: RowIdleTunnels, Description: "100 connections × 99 tunnels, one request on each, then idle", InShortSet: true, run: idleTunnels(100, 99)},
-		{Name: "bodies-1MiB", Description: "closed loop, bodies of 1 MiB, 2 connections × 8 tunnels", InShortSet: true, run: downloadLoop(2, 8, 1<<20)},
-		{Name: "bodies-0", Description: "closed loop, responses without a body, 2 connections × 50 tunnels", FullSetOnly: true, run: downloadLoop(2, 50, 0)},
-		{Name: "bodies-16KiB", Description: "closed loop, bodies of 16 KiB, 2 connections × 50 tunnels", FullSetOnly: true, run: downloadLoop(2, 50, 16<<10)},
 		{
-			Name: "uploads-1MiB", Description: "closed loop, requests with bodies of 1 MiB, 2 connections × 8 tunnels", FullSetOnly: true,
-			Policy: testmesh.Policy{Method: "POST"}, warmUp: warmUpload, run: uploadLoop(2, 8, 1<<20),
+			Name: "2x50", Description: "closed loop, 2 connections × 50 tunnels", InShortSet: true,
+			run: closedLoop(2, 50),
 		},
-		{Name: "downloads", Description: "eight concurrent 150 MB downloads", run: concurrentDownloads(8, 150_000_000, 0)},
-		{Name: "downloads-slow", Description: "eight concurrent 150 MB downloads, each read at 25 MB/s", run: concurrentDownloads(8, 150_000_000, 25_000_000)},
+		{
+			Name: RowBusy, Description: "closed loop, 4 connections × 99 tunnels", InShortSet: true,
+			run: closedLoop(4, 99),
+		},
+		{
+			Name: "50x8", Description: "closed loop, 50 connections × 8 tunnels", FullSetOnly: true,
+			run: closedLoop(50, 8),
+		},
+		{
+			Name: "open-5000", Description: "open loop, 5,000 requests/s over 8 connections × 50 tunnels",
+			InShortSet: true, run: openLoop(8, 50, 5000),
+		},
+		{
+			Name: "churn", Description: "a new tunnel for each request, 2 connections × 25 concurrent tunnels",
+			InShortSet: true, run: tunnelChurn(2, 25),
+		},
+		{
+			Name: "tls-new", Description: "a new TLS connection for each request, 8 at a time", FullSetOnly: true,
+			run: connectionChurn(8),
+		},
+		{Name: RowNoTraffic, Description: "one service and no traffic", InShortSet: true, run: idleTunnels(0, 0)},
+		{
+			Name: RowIdleTunnels, Description: "100 connections × 99 tunnels, one request on each, then idle",
+			InShortSet: true, run: idleTunnels(100, 99),
+		},
+		{
+			Name: "bodies-1MiB", Description: "closed loop, bodies of 1 MiB, 2 connections × 8 tunnels",
+			InShortSet: true, run: downloadLoop(2, 8, 1<<20),
+		},
+		{
+			Name: "bodies-0", Description: "closed loop, responses without a body, 2 connections × 50 tunnels",
+			FullSetOnly: true, run: downloadLoop(2, 50, 0),
+		},
+		{
+			Name: "bodies-16KiB", Description: "closed loop, bodies of 16 KiB, 2 connections × 50 tunnels",
+			FullSetOnly: true, run: downloadLoop(2, 50, 16<<10),
+		},
+		{
+			Name: "uploads-1MiB", Description: "closed loop, requests with bodies of 1 MiB, 2 connections × 8 tunnels",
+			FullSetOnly: true,
+			Policy:      testmesh.Policy{Method: "POST"}, warmUp: warmUpload, run: uploadLoop(2, 8, 1<<20),
+		},
+		{
+			Name: "downloads", Description: "eight concurrent 150 MB downloads",
+			run: concurrentDownloads(8, 150_000_000, 0),
+		},
+		{
+			Name: "downloads-slow", Description: "eight concurrent 150 MB downloads, each read at 25 MB/s",
+			run: concurrentDownloads(8, 150_000_000, 25_000_000),
+		},
 	}
 	// As many at a time as in 2x50: the fewer they are, the more of the CPU is wake-ups, whose number depends on chance, and what
 	// is wanted is a difference of one microsecond. Envoy takes milliseconds for a request at 10,000, so a hundred of them more or
 	// less fall into a window; its figure is as good as that.
 	for _, n := range []int{1, 100, 1000, 10_000} {
 		rows = append(rows, Row{
-			Name: "policies-" + strconv.Itoa(n), Description: fmt.Sprintf("closed loop, 2 × 50, %d policies on method, path and client; the last one matches", n),
-			Policy: testmesh.Policy{Count: n, MatchPrincipal: true}, FullSetOnly: n != 1 && n != 10_000, run: closedLoop(2, 50),
+			Name: "policies-" + strconv.Itoa(n), Description: fmt.Sprintf(
+				"closed loop, 2 × 50, %d policies on method, path and client; the last one matches", n),
+			Policy: testmesh.Policy{Count: n, MatchPrincipal: true}, FullSetOnly: n != 1 && n != 10_000,
+			run: closedLoop(2, 50),
 		})
 	}
-	return slices.Concat(rows, http2Rows(), fairnessRows(), tcpRows(), telemetryRows(), wrkRows(), scalingRows(), serviceRows(), jwtRows(), filterRows(), highLatencyRows())
+	return slices.Concat(rows, http2Rows(), fairnessRows(), tcpRows(), telemetryRows(), wrkRows(), scalingRows(),
+		serviceRows(), jwtRows(), filterRows(), highLatencyRows())
 }
 
 // Sets of rows.

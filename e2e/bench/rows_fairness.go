@@ -26,15 +26,20 @@ const (
 // fairnessRows are small requests by themselves, and the same beside huge answers on the one HBONE connection that all share, and on the
 // one between proxy and pod. The client gives credit for what has been read, as ztunnel does.
 func fairnessRows() []Row {
-	small := fmt.Sprintf("open loop, %d requests/s over 1 connection × %d tunnels", smallRequestRate, smallRequestTunnels)
+	small := fmt.Sprintf("open loop, %d requests/s over 1 connection × %d tunnels", smallRequestRate,
+		smallRequestTunnels)
 	return []Row{
 		{Name: RowSmallRequests, Description: small, run: smallRequestsDuring(nil)},
-		{Name: RowStalledDownloads, Description: small + ", plus ten stalled 100 MB downloads", run: smallRequestsDuring((*load.Tunnel).DoAndStall)},
-		{Name: "small-flowing", Description: small + ", plus ten 100 MB downloads at 10 MB/s each", run: smallRequestsDuring(
-			func(t *load.Tunnel, r *load.Request) error {
-				r.ReadRate = downloadRate
-				return t.Do(r) // it ends with its connection, before it has all
-			})},
+		{
+			Name: RowStalledDownloads, Description: small + ", plus ten stalled 100 MB downloads",
+			run: smallRequestsDuring((*load.Tunnel).DoAndStall),
+		},
+		{Name: "small-flowing", Description: small + ", plus ten 100 MB downloads at 10 MB/s each",
+			run: smallRequestsDuring(
+				func(t *load.Tunnel, r *load.Request) error {
+					r.ReadRate = downloadRate
+					return t.Do(r) // it ends with its connection, before it has all
+				})},
 	}
 }
 
@@ -60,7 +65,8 @@ func smallRequestsDuring(download func(*load.Tunnel, *load.Request) error) func(
 					return err
 				}
 				go func() {
-					if err := download(t, s.target.Get(fmt.Sprintf("/bytes/%d", downloadSize), downloadSize)); err != nil {
+					if err := download(t,
+						s.target.Get(fmt.Sprintf("/bytes/%d", downloadSize), downloadSize)); err != nil {
 						failed <- fmt.Errorf("a huge answer: %w", err) // when the measurement is over, nobody asks
 					}
 				}()
@@ -97,7 +103,8 @@ func (s *measurement) checkNotStarved(t *load.Tunnel) error {
 			}
 		case <-time.After(timeout):
 			return &SkipError{Row: s.sample.Row, Subject: s.sample.Subject, Reason: fmt.Sprintf(
-				"the stalled downloads fill the connection's window, and small requests get no response within %v", timeout)}
+				"the stalled downloads fill the connection's window, and small requests get no response within %v",
+				timeout)}
 		}
 	}
 	return nil

@@ -27,23 +27,33 @@ import (
 // filterRows have a filter that people add to a waypoint themselves. What it costs is the difference from 2x50.
 func filterRows() []Row {
 	return []Row{
-		{Name: "lua-2x50", Description: "like 2x50, with a Lua script that reads one request header and sets another", addFilter: useLua, run: closedLoop(2, 50)},
 		{
-			Name: "buffer-2x50", Description: "like 2x50, with 500-byte POST bodies that pass through the buffer filter",
-			Policy: testmesh.Policy{Method: "POST"}, addFilter: useBuffer, warmUp: warmBufferFilter, run: closedLoop(2, 50),
+			Name:        "lua-2x50",
+			Description: "like 2x50, with a Lua script that reads one request header and sets another",
+			addFilter:   useLua, run: closedLoop(2, 50),
 		},
 		{
-			Name: "ext-proc-2x50", Description: "like 2x50, with an external processor (ext_proc) that adds a request header",
-			addFilter: useExtProc, run: closedLoop(2, 50),
+			Name:        "buffer-2x50",
+			Description: "like 2x50, with 500-byte POST bodies that pass through the buffer filter",
+			Policy:      testmesh.Policy{Method: "POST"}, addFilter: useBuffer, warmUp: warmBufferFilter,
+			run: closedLoop(2, 50),
 		},
 		{
-			Name: "wasm-2x50", Description: "like 2x50, with a Rust Wasm plugin that reads and adds a request header and sees the response",
+			Name:        "ext-proc-2x50",
+			Description: "like 2x50, with an external processor (ext_proc) that adds a request header",
+			addFilter:   useExtProc, run: closedLoop(2, 50),
+		},
+		{
+			Name: "wasm-2x50",
+			Description: "like 2x50, with a Rust Wasm plugin that reads and adds a request header and sees " +
+				"the response",
 			addFilter: useWasm, run: closedLoop(2, 50),
 		},
 		{
-			Name:        "ratelimit-2x50",
-			Description: "like 2x50, with the built-in total and per-client rate limits; Envoy runs local_ratelimit with a total limit only",
-			addFilter:   useRateLimit, run: closedLoop(2, 50),
+			Name: "ratelimit-2x50",
+			Description: "like 2x50, with the built-in total and per-client rate limits; Envoy runs " +
+				"local_ratelimit with a total limit only",
+			addFilter: useRateLimit, run: closedLoop(2, 50),
 		},
 	}
 }
@@ -97,7 +107,9 @@ func useWasm(ctx context.Context, e *filterSetup) error {
 	e.backend.RequireHeader("x-a: added")
 	e.addFilter("wasm.v3.Wasm", map[string]any{"config": map[string]any{"name": "plugin", "vm_config": map[string]any{
 		"runtime": "envoy.wasm.runtime.v8",
-		"code":    map[string]any{"local": map[string]any{"filename": filepath.Join(root, "waypoint/filters/wasm/testdata/plugin.wasm")}},
+		"code": map[string]any{
+			"local": map[string]any{"filename": filepath.Join(root, "waypoint/filters/wasm/testdata/plugin.wasm")},
+		},
 	}}})
 	return nil
 }
@@ -119,7 +131,9 @@ func useRateLimit(_ context.Context, e *filterSetup) error {
 			"value": `{"limits": [{"rate": "1000000/s"}, {"rate": "1000000/s", "per": "client"}]}`,
 		},
 		"vm_config": map[string]any{"code": map[string]any{"remote": map[string]any{
-			"sha256": "nil", "http_uri": map[string]any{"uri": "oci://gowaypoint.invalid/ratelimit", "cluster": "_", "timeout": "30s"},
+			"sha256": "nil", "http_uri": map[string]any{
+				"uri": "oci://gowaypoint.invalid/ratelimit", "cluster": "_", "timeout": "30s",
+			},
 		}}},
 	}})
 	return nil
@@ -176,9 +190,13 @@ func (extProcService) Process(s servicev3.ExternalProcessor_ProcessServer) error
 		if _, err := s.Recv(); err != nil {
 			return nil //nolint:nilerr // the proxy has had its answer
 		}
-		resp := &servicev3.ProcessingResponse{Response: &servicev3.ProcessingResponse_RequestHeaders{RequestHeaders: &servicev3.HeadersResponse{
-			Response: &servicev3.CommonResponse{HeaderMutation: &servicev3.HeaderMutation{SetHeaders: []*corev3.HeaderValueOption{
-				{Header: &corev3.HeaderValue{Key: "x-processed", RawValue: []byte("yes")}}}}}}}}
+		resp := &servicev3.ProcessingResponse{
+			Response: &servicev3.ProcessingResponse_RequestHeaders{RequestHeaders: &servicev3.HeadersResponse{
+				Response: &servicev3.CommonResponse{
+					HeaderMutation: &servicev3.HeaderMutation{SetHeaders: []*corev3.HeaderValueOption{
+						{Header: &corev3.HeaderValue{Key: "x-processed", RawValue: []byte("yes")}}}},
+				}}},
+		}
 		if err := s.Send(resp); err != nil {
 			return err
 		}

@@ -16,13 +16,16 @@ const RowGRPC = "grpc"
 func http2Rows() []Row {
 	return []Row{
 		{
-			Name: RowGRPC, InShortSet: true, Description: "gRPC unary with messages of 100 bytes, 2 connections × 4 tunnels × 25 streams",
-			Port: testmesh.HTTP2, Policy: testmesh.Policy{Method: "POST"},
+			Name: RowGRPC, InShortSet: true,
+			Description: "gRPC unary with messages of 100 bytes, 2 connections × 4 tunnels × 25 streams",
+			Port:        testmesh.HTTP2, Policy: testmesh.Policy{Method: "POST"},
 			warmUp: warmHTTP2(unaryCall, deniedMessage("GET")), run: streamLoop(2, 4, 25, unaryCall),
 		},
 		{
-			Name: "http2", Description: "GET in HTTP/2 inside the tunnel, 2 connections × 4 tunnels × 25 streams", FullSetOnly: true,
-			Port: testmesh.HTTP2, warmUp: warmHTTP2(http2Get, deniedMessage("POST")), run: streamLoop(2, 4, 25, http2Get),
+			Name: "http2", Description: "GET in HTTP/2 inside the tunnel, 2 connections × 4 tunnels × 25 streams",
+			FullSetOnly: true,
+			Port:        testmesh.HTTP2, warmUp: warmHTTP2(http2Get, deniedMessage("POST")),
+			run: streamLoop(2, 4, 25, http2Get),
 		},
 	}
 }

@@ -26,8 +26,9 @@ const RowJWT = "jwt-2x50"
 
 func jwtRows() []Row {
 	return []Row{{
-		Name: RowJWT, Description: "like 2x50, with a RequestAuthentication and the same RS256 token in every request", InShortSet: true,
-		UseJWT: true, warmUp: warmJWT, run: closedLoop(2, 50),
+		Name: RowJWT, Description: "like 2x50, with a RequestAuthentication and the same RS256 token in every request",
+		InShortSet: true,
+		UseJWT:     true, warmUp: warmJWT, run: closedLoop(2, 50),
 	}}
 }
 
@@ -70,10 +71,14 @@ func useJWT(config *testmesh.Config, get *load.Request) error {
 
 // authentication is the filter that istiod makes.
 func jwtFilter(keys string) (map[string]any, error) {
-	a, err := istio.Authenticate([]istio.RequestAuthentication{{Namespace: "default", Name: "users", Spec: &securityv1beta1.RequestAuthentication{
-		TargetRefs: []*typev1beta1.PolicyTargetReference{{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: "waypoint"}},
-		JwtRules:   []*securityv1beta1.JWTRule{{Issuer: "https://login.example", Jwks: keys}},
-	}}}, istio.Target{Gateway: istio.Object{Kind: "Gateway", Namespace: "default", Name: "waypoint"}})
+	a, err := istio.Authenticate([]istio.RequestAuthentication{
+		{Namespace: "default", Name: "users", Spec: &securityv1beta1.RequestAuthentication{
+			TargetRefs: []*typev1beta1.PolicyTargetReference{
+				{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: "waypoint"},
+			},
+			JwtRules: []*securityv1beta1.JWTRule{{Issuer: "https://login.example", Jwks: keys}},
+		}},
+	}, istio.Target{Gateway: istio.Object{Kind: "Gateway", Namespace: "default", Name: "waypoint"}})
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +102,9 @@ func warmJWT(s *measurement, t *load.Tunnel) error {
 	}
 	const wantBody = "Jwt verification fails"
 	at := bytes.LastIndexByte(s.request.Raw, '.') + 10 // in the signature
-	forged := &load.Request{Raw: bytes.Clone(s.request.Raw), WantStatus: 401, WantLength: int64(len(wantBody)), WantBody: []byte(wantBody)}
+	forged := &load.Request{
+		Raw: bytes.Clone(s.request.Raw), WantStatus: 401, WantLength: int64(len(wantBody)), WantBody: []byte(wantBody),
+	}
 	forged.Raw[at] = 'A' + (forged.Raw[at]+1)%26
 	return errors.Join(t.Do(forged), t.Close())
 }

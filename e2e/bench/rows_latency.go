@@ -25,15 +25,19 @@ const (
 // distanceRows have a client that is 20 ms away and back from the proxy, and for comparison just as far from the pod, with no waypoint between them. Each body
 // goes over a connection of its own, whose windows have to grow first.
 func highLatencyRows() []Row {
-	what := fmt.Sprintf("a body of %d MB %%s over a 1 Gbit/s link with a 20 ms round trip, on a new connection", linkBodySize/1_000_000)
+	what := fmt.Sprintf("a body of %d MB %%s over a 1 Gbit/s link with a 20 ms round trip, on a new connection",
+		linkBodySize/1_000_000)
 	return []Row{
 		{
-			Name: RowDistantUpload, Description: fmt.Sprintf(what, "from the client"), InShortSet: true, Policy: testmesh.Policy{Method: "POST"}, warmUp: warmUpload,
+			Name: RowDistantUpload, Description: fmt.Sprintf(what, "from the client"), InShortSet: true,
+			Policy: testmesh.Policy{Method: "POST"}, warmUp: warmUpload,
 			run: transferOverLink(func(t load.Target) *load.Request { return t.Upload(linkBodySize) }),
 		},
 		{
 			Name: RowDistantDownload, Description: fmt.Sprintf(what, "to the client"), InShortSet: true,
-			run: transferOverLink(func(t load.Target) *load.Request { return t.Get(fmt.Sprintf("/bytes/%d", linkBodySize), linkBodySize) }),
+			run: transferOverLink(func(t load.Target) *load.Request {
+				return t.Get(fmt.Sprintf("/bytes/%d", linkBodySize), linkBodySize)
+			}),
 		},
 	}
 }
@@ -45,7 +49,8 @@ func transferOverLink(request func(load.Target) *load.Request) func(context.Cont
 			return err
 		}
 		pod, direct := s.lab.hostAddr(2), s.target
-		direct.Addr, direct.Authority = netip.AddrPortFrom(pod, testmesh.HBONEPort).String(), netip.AddrPortFrom(pod, testmesh.ServicePort).String()
+		direct.Addr, direct.Authority = netip.AddrPortFrom(pod, testmesh.HBONEPort).String(),
+			netip.AddrPortFrom(pod, testmesh.ServicePort).String()
 		direct.TLS = s.lab.waypoint.TLSConfig(s.lab.pod.SPIFFE) // the pod's node takes connections of the waypoint only
 		s.sample.DirectTransferSeconds, err = s.timeOverLink(ctx, direct, r)
 		return err

@@ -19,8 +19,11 @@ const costlyPolicyCount = 1500
 // scalingRows load one HBONE connection, on one processor and on two.
 func scalingRows() []Row {
 	return []Row{{
-		Name: RowScaling, Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %d path template policies that cannot be indexed", costlyPolicyCount),
-		InShortSet: true, measure: measureTwoCoreSpeedup, Policy: testmesh.Policy{Count: costlyPolicyCount, UsePathTemplates: true},
+		Name: RowScaling,
+		Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %d path template policies that "+
+			"cannot be indexed", costlyPolicyCount),
+		InShortSet: true, measure: measureTwoCoreSpeedup,
+		Policy: testmesh.Policy{Count: costlyPolicyCount, UsePathTemplates: true},
 		run: func(ctx context.Context, s *measurement) error {
 			cs, err := s.dial(ctx, 1)
 			if err != nil {

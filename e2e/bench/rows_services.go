@@ -38,7 +38,8 @@ func serviceRows() []Row {
 	var rows []Row
 	for _, n := range []int{1, 1000, 10_000} {
 		rows = append(rows, Row{
-			Name: "services-" + strconv.Itoa(n), Description: fmt.Sprintf("configuration of %d services: time to ready, memory, one change", n),
+			Name:        "services-" + strconv.Itoa(n),
+			Description: fmt.Sprintf("configuration of %d services: time to ready, memory, one change", n),
 			FullSetOnly: n != 10_000,
 			measure: func(ctx context.Context, l *Lab, s proxyproc.Subject, row Row) (*Sample, error) {
 				return l.measureServices(ctx, s, row, n)
@@ -73,7 +74,8 @@ func (l *Lab) measureServices(ctx context.Context, s proxyproc.Subject, row Row,
 	defer cancel()
 	sc := &scaleMeasurement{lab: l, serviceCount: n, pods: [2]netip.Addr{l.hostAddr(2), l.hostAddr(4)}}
 	for i, pod := range sc.pods {
-		sc.backends[i], err = backend.Start(netip.AddrPortFrom(pod, testmesh.HBONEPort).String(), netip.AddrPortFrom(pod, testmesh.ServicePort).String(),
+		sc.backends[i], err = backend.Start(netip.AddrPortFrom(pod, testmesh.HBONEPort).String(),
+			netip.AddrPortFrom(pod, testmesh.ServicePort).String(),
 			l.pod.TLSConfig(l.waypoint.SPIFFE))
 		if err != nil {
 			return nil, err
@@ -81,21 +83,29 @@ func (l *Lab) measureServices(ctx context.Context, s proxyproc.Subject, row Row,
 		defer sc.backends[i].Close()
 	}
 	config := testmesh.Config{Listen: l.hostAddr(3), Pod: sc.pods[0], VIP: testmesh.ServiceVIP(0), Policy: row.Policy}
-	sc.resources, err = testmesh.Services{Config: config, Count: n, PodAddr: sc.podAddr, StockEnvoy: s.IsStockEnvoy}.Resources()
+	sc.resources, err = testmesh.Services{
+		Config: config, Count: n, PodAddr: sc.podAddr, StockEnvoy: s.IsStockEnvoy,
+	}.Resources()
 	if err != nil {
 		return nil, err
 	}
-	sc.controlPlane, err = sc.resources.StartControlPlane(testmesh.Workload{Name: "client-1", Address: l.hostAddr(1), ServiceAccount: "client", CanonicalName: "client"})
+	sc.controlPlane, err = sc.resources.StartControlPlane(testmesh.Workload{
+		Name: "client-1", Address: l.hostAddr(1), ServiceAccount: "client", CanonicalName: "client",
+	})
 	if err != nil {
 		return nil, err
 	}
 	defer sc.controlPlane.Close()
-	sc.client = load.Target{Addr: config.Address(), TLS: l.client.TLSConfig(l.waypoint.SPIFFE), LocalAddr: &net.TCPAddr{IP: l.hostAddr(1).AsSlice()}}
+	sc.client = load.Target{
+		Addr: config.Address(), TLS: l.client.TLSConfig(l.waypoint.SPIFFE),
+		LocalAddr: &net.TCPAddr{IP: l.hostAddr(1).AsSlice()},
+	}
 
 	runtime.GC() // the set-up's garbage is not the proxy's
 	began := time.Now()
 	proxy, err := s.Start(ctx, proxyproc.Setup{
-		Config: config, Identity: l.waypoint, RootPEM: l.ca.RootPEM, ClientAddr: l.hostAddr(1), CPUs: l.ProxyCPUs, ControlPlane: sc.controlPlane,
+		Config: config, Identity: l.waypoint, RootPEM: l.ca.RootPEM, ClientAddr: l.hostAddr(1), CPUs: l.ProxyCPUs,
+		ControlPlane: sc.controlPlane,
 	})
 	if err != nil {
 		return nil, err

@@ -14,7 +14,8 @@ import (
 func tcpRows() []Row {
 	row := func(name, description string, run func(context.Context, *measurement) error) Row {
 		return Row{
-			Name: name, Description: "TCP echo with 500-byte messages, " + description, Port: testmesh.TCP, Policy: testmesh.Policy{MatchPrincipal: true},
+			Name: name, Description: "TCP echo with 500-byte messages, " + description, Port: testmesh.TCP,
+			Policy: testmesh.Policy{MatchPrincipal: true},
 			warmUp: warmTCP, run: run,
 		}
 	}
@@ -22,13 +23,16 @@ func tcpRows() []Row {
 		row("l4", "closed loop, 2 connections × 50 tunnels", echoLoop(2, 50, load.RunEchoLoop)),
 		row("l4-4x99", "closed loop, 4 connections × 99 tunnels", echoLoop(4, 99, load.RunEchoLoop)),
 		row("l4-5000", "open loop, 5,000 messages/s over 8 connections × 50 tunnels",
-			echoLoop(8, 50, func(ctx context.Context, ts []*load.Tunnel, message []byte, w load.Window) (*load.Result, error) {
-				return load.RunOpenEchoLoop(ctx, ts, message, 5000, w)
-			})),
+			echoLoop(8, 50,
+				func(ctx context.Context, ts []*load.Tunnel, message []byte, w load.Window) (*load.Result, error) {
+					return load.RunOpenEchoLoop(ctx, ts, message, 5000, w)
+				})),
 	}
 }
 
-func echoLoop(conns, each int, send func(context.Context, []*load.Tunnel, []byte, load.Window) (*load.Result, error)) func(context.Context, *measurement) error {
+func echoLoop(
+	conns, each int, send func(context.Context, []*load.Tunnel, []byte, load.Window) (*load.Result, error),
+) func(context.Context, *measurement) error {
 	return func(ctx context.Context, s *measurement) error {
 		cs, err := s.dial(ctx, conns)
 		if err != nil {

@@ -18,16 +18,19 @@ func telemetryRows() []Row {
 	for _, load := range []struct{ conns, each int }{{2, 50}, {4, 99}} {
 		size := fmt.Sprintf("%dx%d", load.conns, load.each)
 		rows = append(rows, Row{
-			Name: "access-log-" + size, Description: "as " + size + ", with an access log in Istio's default format on standard output, which is a pipe", FullSetOnly: true,
+			Name: "access-log-" + size, Description: "as " + size +
+				", with an access log in Istio's default format on standard output, which is a pipe", FullSetOnly: true,
 			AccessLog: true, run: closedLoop(load.conns, load.each),
 		}, Row{
-			Name: "tracing-100-" + size, Description: "as " + size + ", with a span of each request in Zipkin's JSON to a collector", FullSetOnly: true,
+			Name: "tracing-100-" + size, Description: "as " + size +
+				", with a span of each request in Zipkin's JSON to a collector", FullSetOnly: true,
 			Tracing: true, run: closedLoop(load.conns, load.each),
 		})
 	}
 	return append(rows,
 		Row{
-			Name: RowTelemetryOff, Description: "like 2x50, with all telemetry off, including Istio's default metrics", DisableMetrics: true, run: closedLoop(2, 50),
+			Name: RowTelemetryOff, Description: "like 2x50, with all telemetry off, including Istio's default metrics",
+			DisableMetrics: true, run: closedLoop(2, 50),
 		}, Row{
 			Name: RowTelemetryOn, Description: "like 2x50, with metrics, Istio's default access log and 1% tracing",
 			AccessLog: true, Tracing: true, SamplePercent: 1, run: closedLoop(2, 50),

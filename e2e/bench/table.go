@@ -10,15 +10,21 @@ import (
 func (r *Report) Print(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	row := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\t\n", args...) } // Flush tells of errors
-	row("row\tsubject\tµs/request\tratio\trequests/s\tratio\tp50 ms\tp99 ms\tratio\tp99.9 ms\tallocs\tGb/s\tµs/MB\tRSS MB\tanon MB\tpeak MB\tratio\tproxy %%\tload %%\tother %%\tupstream")
+	row("row\tsubject\tµs/request\tratio\trequests/s\tratio\tp50 ms\tp99 ms\tratio\tp99.9 " +
+		"ms\tallocs\tGb/s\tµs/MB\tRSS MB\tanon MB\tpeak MB\tratio\tproxy %%\tload %%\tother %%\tupstream")
 	for _, s := range r.Summary {
 		m := s.Median
 		row("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", s.Row, s.Subject,
-			formatOrDash("%.2f", m.CPUMicrosPerReq), formatOrDash("%.3f", s.CPURatio), formatOrDash("%.0f", m.RequestsPerSec), formatOrDash("%.2f", s.RateRatio),
-			formatOrDash("%.3f", m.P50Micros/1000), formatOrDash("%.3f", m.P99Micros/1000), formatOrDash("%.3f", s.P99Ratio), formatOrDash("%.3f", m.P999Micros/1000), formatOrDash("%.2f", m.AllocsPerReq),
+			formatOrDash("%.2f", m.CPUMicrosPerReq), formatOrDash("%.3f", s.CPURatio),
+			formatOrDash("%.0f", m.RequestsPerSec), formatOrDash("%.2f", s.RateRatio),
+			formatOrDash("%.3f", m.P50Micros/1000), formatOrDash("%.3f", m.P99Micros/1000),
+			formatOrDash("%.3f", s.P99Ratio), formatOrDash("%.3f", m.P999Micros/1000),
+			formatOrDash("%.2f", m.AllocsPerReq),
 			formatOrDash("%.2f", m.GigabitsPerSecond), formatOrDash("%.0f", m.CPUMicrosPerMegabyte),
-			formatMegabytes(m.Memory.Resident), formatMegabytes(m.Memory.Anonymous), formatMegabytes(m.Memory.Peak), formatOrDash("%.3f", s.MemoryRatio),
-			formatOrDash("%.0f", m.ProxyCPUPercent), formatOrDash("%.0f", m.LoadCPUPercent), formatOrDash("%.0f", m.OtherCPUPercent),
+			formatMegabytes(m.Memory.Resident), formatMegabytes(m.Memory.Anonymous), formatMegabytes(m.Memory.Peak),
+			formatOrDash("%.3f", s.MemoryRatio),
+			formatOrDash("%.0f", m.ProxyCPUPercent), formatOrDash("%.0f", m.LoadCPUPercent),
+			formatOrDash("%.0f", m.OtherCPUPercent),
 			fmt.Sprintf("%d/%d", m.UpstreamTunnels, m.UpstreamConnections))
 	}
 	if err := t.Flush(); err != nil {

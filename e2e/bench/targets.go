@@ -44,70 +44,92 @@ func Targets() []Target {
 		cpuRatioTarget("CPU per request, 396 concurrent requests", "4x99", 1.0/10),
 		cpuRatioTarget("CPU per request, 100 concurrent requests", "2x50", 1.0/8),
 		{
-			Description: "Extra CPU per request with 10,000 policies instead of 1", Rows: []string{"policies-1", "policies-10000"}, Unit: UnitMicros, Limit: 1,
-			measuredValue: extraCPU("policies-10000", "policies-1", SubjectWaypoint), referenceValue: extraCPU("policies-10000", "policies-1", SubjectEnvoy),
+			Description: "Extra CPU per request with 10,000 policies instead of 1",
+			Rows:        []string{"policies-1", "policies-10000"}, Unit: UnitMicros, Limit: 1,
+			measuredValue:  extraCPU("policies-10000", "policies-1", SubjectWaypoint),
+			referenceValue: extraCPU("policies-10000", "policies-1", SubjectEnvoy),
 		},
 		cpuRatioTarget("CPU per request, 5,000 requests/s", "open-5000", 2.0/5),
 		{
-			Description: "P99 latency at 5,000 requests/s on one core", Rows: []string{"open-5000"}, Unit: UnitRatio, Limit: 1.0 / 5, IsRatio: true, Noisy: true,
+			Description: "P99 latency at 5,000 requests/s on one core", Rows: []string{"open-5000"}, Unit: UnitRatio,
+			Limit: 1.0 / 5, IsRatio: true, Noisy: true,
 			measuredValue: func(f summaryLookup) (float64, bool) {
 				s := f("open-5000", SubjectWaypoint)
 				return s.P99Ratio, s.P99Ratio > 0
 			},
 		},
 		{
-			Description: "CPU with metrics, access logs and 1% tracing, relative to no telemetry", Rows: []string{RowTelemetryOff, RowTelemetryOn}, Unit: UnitRatio,
-			Limit: 1.25, IsRatio: true, measuredValue: telemetryOverhead(SubjectWaypoint), referenceValue: telemetryOverhead(SubjectEnvoy),
+			Description: "CPU with metrics, access logs and 1% tracing, relative to no telemetry",
+			Rows:        []string{RowTelemetryOff, RowTelemetryOn}, Unit: UnitRatio,
+			Limit: 1.25, IsRatio: true, measuredValue: telemetryOverhead(SubjectWaypoint),
+			referenceValue: telemetryOverhead(SubjectEnvoy),
 		},
 		cpuRatioTarget("CPU per unary gRPC call", "grpc", 1.0/6),
 		cpuRatioTarget("CPU per request, each with a new tunnel", "churn", 1.0/6),
 		cpuRatioTarget("CPU per request with a repeated RS256 token", RowJWT, 1.0/5),
 		{
-			Description: "Throughput per core with 1 MiB bodies", Rows: []string{"bodies-1MiB"}, Unit: UnitRatio, Limit: 1.3, HigherIsBetter: true, IsRatio: true,
+			Description: "Throughput per core with 1 MiB bodies", Rows: []string{"bodies-1MiB"}, Unit: UnitRatio,
+			Limit: 1.3, HigherIsBetter: true, IsRatio: true,
 			measuredValue: func(f summaryLookup) (float64, bool) {
 				s := f("bodies-1MiB", SubjectWaypoint)
 				return ratio(1, s.CPURatio), s.CPURatio > 0
 			},
 		},
 		{
-			Description: "Speedup from 1 to 2 cores, with one HBONE connection and expensive policies", Rows: []string{RowScaling}, Unit: UnitRatio,
-			Limit: 1.7, HigherIsBetter: true, IsRatio: true, measuredValue: twoCoreSpeedup(SubjectWaypoint), referenceValue: twoCoreSpeedup(SubjectEnvoy),
+			Description: "Speedup from 1 to 2 cores, with one HBONE connection and expensive policies",
+			Rows:        []string{RowScaling}, Unit: UnitRatio,
+			Limit: 1.7, HigherIsBetter: true, IsRatio: true, measuredValue: twoCoreSpeedup(SubjectWaypoint),
+			referenceValue: twoCoreSpeedup(SubjectEnvoy),
 		},
 		{
-			Description: "P99 latency with ten stalled downloads on the connection, relative to none", Rows: []string{RowSmallRequests, RowStalledDownloads},
-			Unit: UnitRatio, Limit: 2, IsRatio: true, measuredValue: stalledLatencyRatio(SubjectWaypoint), referenceValue: stalledLatencyRatio(SubjectEnvoy),
+			Description: "P99 latency with ten stalled downloads on the connection, relative to none",
+			Rows:        []string{RowSmallRequests, RowStalledDownloads},
+			Unit:        UnitRatio, Limit: 2, IsRatio: true, measuredValue: stalledLatencyRatio(SubjectWaypoint),
+			referenceValue: stalledLatencyRatio(SubjectEnvoy),
 		},
 		highLatencyTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint", RowDistantUpload),
-		highLatencyTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint", RowDistantDownload),
-		memoryTarget("Resident memory when idle", RowNoTraffic, 30e6, UnitMegabytes, func(s *Sample) int64 { return s.Memory.Resident }),
-		memoryTarget("Anonymous memory when idle", RowNoTraffic, 15<<20, UnitMebibytes, func(s *Sample) int64 { return s.Memory.Anonymous }),
-		memoryTarget("Resident memory with 9,900 idle tunnels", RowIdleTunnels, 100e6, UnitMegabytes, func(s *Sample) int64 { return s.Memory.Resident }),
-		memoryTarget("Peak memory with eight 150 MB downloads", "downloads", 100e6, UnitMegabytes, func(s *Sample) int64 { return s.Memory.Peak }),
-		memoryTarget("Peak memory with eight slow 150 MB downloads", "downloads-slow", 100e6, UnitMegabytes, func(s *Sample) int64 { return s.Memory.Peak }),
+		highLatencyTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
+			RowDistantDownload),
+		memoryTarget("Resident memory when idle", RowNoTraffic, 30e6, UnitMegabytes,
+			func(s *Sample) int64 { return s.Memory.Resident }),
+		memoryTarget("Anonymous memory when idle", RowNoTraffic, 15<<20, UnitMebibytes,
+			func(s *Sample) int64 { return s.Memory.Anonymous }),
+		memoryTarget("Resident memory with 9,900 idle tunnels", RowIdleTunnels, 100e6, UnitMegabytes,
+			func(s *Sample) int64 { return s.Memory.Resident }),
+		memoryTarget("Peak memory with eight 150 MB downloads", "downloads", 100e6, UnitMegabytes,
+			func(s *Sample) int64 { return s.Memory.Peak }),
+		memoryTarget("Peak memory with eight slow 150 MB downloads", "downloads-slow", 100e6, UnitMegabytes,
+			func(s *Sample) int64 { return s.Memory.Peak }),
 		{
-			Description: "Startup time with 10,000 services", Rows: []string{RowServices}, Unit: UnitRatio, Limit: 1.0 / 5, IsRatio: true,
+			Description: "Startup time with 10,000 services", Rows: []string{RowServices}, Unit: UnitRatio,
+			Limit: 1.0 / 5, IsRatio: true,
 			measuredValue: func(f summaryLookup) (float64, bool) {
 				a, b := f(RowServices, SubjectWaypoint), f(RowServices, SubjectEnvoy)
-				v := pairedMedian(a.samples, b.samples, func(a, b *Sample) float64 { return ratio(a.ReadySeconds, b.ReadySeconds) })
+				v := pairedMedian(a.samples, b.samples, func(a, b *Sample) float64 {
+					return ratio(a.ReadySeconds, b.ReadySeconds)
+				})
 				return v, v > 0
 			},
 		},
 		{
-			Description: "Resident memory with 10,000 services", Rows: []string{RowServices}, Unit: UnitRatio, Limit: 1.0 / 4, IsRatio: true,
+			Description: "Resident memory with 10,000 services", Rows: []string{RowServices}, Unit: UnitRatio,
+			Limit: 1.0 / 4, IsRatio: true,
 			measuredValue: func(f summaryLookup) (float64, bool) {
 				s := f(RowServices, SubjectWaypoint)
 				return s.MemoryRatio, s.MemoryRatio > 0
 			},
 		},
 		{
-			Description: "Time to apply an endpoint change with 10,000 services", Rows: []string{RowServices}, Unit: UnitMillis, Limit: 5,
+			Description: "Time to apply an endpoint change with 10,000 services", Rows: []string{RowServices},
+			Unit: UnitMillis, Limit: 5,
 			measuredValue: func(f summaryLookup) (float64, bool) {
 				m := f(RowServices, SubjectWaypoint).Median.EndpointChangeMillis
 				return m, m > 0
 			},
 		},
 		{
-			Description: "Time to add a service to 10,000 services", Rows: []string{RowServices}, Unit: UnitMillis, Limit: 100,
+			Description: "Time to add a service to 10,000 services", Rows: []string{RowServices},
+			Unit: UnitMillis, Limit: 100,
 			measuredValue: func(f summaryLookup) (float64, bool) {
 				m := f(RowServices, SubjectWaypoint).Median.ServiceAddMillis
 				return m, m > 0
@@ -133,10 +155,11 @@ const (
 type summaryLookup func(row, subject string) Summary
 
 func cpuRatioTarget(description, row string, limit float64) Target {
-	return Target{Description: description, Rows: []string{row}, Unit: UnitRatio, Limit: limit, IsRatio: true, measuredValue: func(f summaryLookup) (float64, bool) {
-		s := f(row, SubjectWaypoint)
-		return s.CPURatio, s.CPURatio > 0
-	}}
+	return Target{Description: description, Rows: []string{row}, Unit: UnitRatio, Limit: limit, IsRatio: true,
+		measuredValue: func(f summaryLookup) (float64, bool) {
+			s := f(row, SubjectWaypoint)
+			return s.CPURatio, s.CPURatio > 0
+		}}
 }
 
 func memoryTarget(description, row string, limit float64, unit string, of func(*Sample) int64) Target {
@@ -147,13 +170,18 @@ func memoryTarget(description, row string, limit float64, unit string, of func(*
 			return float64(n), n > 0
 		}
 	}
-	return Target{Description: description, Rows: []string{row}, Unit: unit, Limit: limit, measuredValue: get(SubjectWaypoint), referenceValue: get(SubjectEnvoy)}
+	return Target{
+		Description: description, Rows: []string{row}, Unit: unit, Limit: limit, measuredValue: get(SubjectWaypoint),
+		referenceValue: get(SubjectEnvoy),
+	}
 }
 
 func extraCPU(row, than, subject string) func(summaryLookup) (float64, bool) {
 	return func(f summaryLookup) (float64, bool) {
 		a, b := f(row, subject), f(than, subject)
-		return pairedMedian(a.samples, b.samples, func(a, b *Sample) float64 { return a.CPUMicrosPerReq - b.CPUMicrosPerReq }), a.Rounds > 0 && b.Rounds > 0
+		return pairedMedian(a.samples, b.samples, func(a, b *Sample) float64 {
+			return a.CPUMicrosPerReq - b.CPUMicrosPerReq
+		}), a.Rounds > 0 && b.Rounds > 0
 	}
 }
 
@@ -161,14 +189,17 @@ func extraCPU(row, than, subject string) func(summaryLookup) (float64, bool) {
 func telemetryOverhead(subject string) func(summaryLookup) (float64, bool) {
 	return func(f summaryLookup) (float64, bool) {
 		a, b := f(RowTelemetryOn, subject), f(RowTelemetryOff, subject)
-		v := pairedMedian(a.samples, b.samples, func(a, b *Sample) float64 { return ratio(a.CPUMicrosPerReq, b.CPUMicrosPerReq) })
+		v := pairedMedian(a.samples, b.samples, func(a, b *Sample) float64 {
+			return ratio(a.CPUMicrosPerReq, b.CPUMicrosPerReq)
+		})
 		return v, v > 0
 	}
 }
 
 func stalledLatencyRatio(subject string) func(summaryLookup) (float64, bool) {
 	return func(f summaryLookup) (float64, bool) {
-		v := pairedMedian(f(RowStalledDownloads, subject).samples, f(RowSmallRequests, subject).samples, func(a, b *Sample) float64 { return ratio(a.P99Micros, b.P99Micros) })
+		v := pairedMedian(f(RowStalledDownloads, subject).samples, f(RowSmallRequests, subject).samples,
+			func(a, b *Sample) float64 { return ratio(a.P99Micros, b.P99Micros) })
 		return v, v > 0
 	}
 }
@@ -178,11 +209,16 @@ func highLatencyTarget(description, row string) Target {
 	get := func(subject string) func(summaryLookup) (float64, bool) {
 		return func(f summaryLookup) (float64, bool) {
 			own := f(row, subject).samples
-			v := pairedMedian(own, own, func(a, _ *Sample) float64 { return ratio(a.TransferSeconds, a.DirectTransferSeconds) })
+			v := pairedMedian(own, own, func(a, _ *Sample) float64 {
+				return ratio(a.TransferSeconds, a.DirectTransferSeconds)
+			})
 			return v, v > 0
 		}
 	}
-	return Target{Description: description, Rows: []string{row}, Unit: UnitRatio, Limit: 1.5, IsRatio: true, measuredValue: get(SubjectWaypoint), referenceValue: get(SubjectEnvoy)}
+	return Target{
+		Description: description, Rows: []string{row}, Unit: UnitRatio, Limit: 1.5, IsRatio: true,
+		measuredValue: get(SubjectWaypoint), referenceValue: get(SubjectEnvoy),
+	}
 }
 
 func twoCoreSpeedup(subject string) func(summaryLookup) (float64, bool) {
@@ -237,7 +273,8 @@ func (r *Report) Check(rows []Row, slack bool) []string {
 	bad := r.checkGrowth()
 	for _, o := range r.missedOutcomes(rows, slack) {
 		if o.Measured {
-			bad = append(bad, fmt.Sprintf("%s: %s; asked for is %s", o.Description, o.FormatValue(o.Value), o.FormatLimit()))
+			bad = append(bad,
+				fmt.Sprintf("%s: %s; asked for is %s", o.Description, o.FormatValue(o.Value), o.FormatLimit()))
 		} else {
 			bad = append(bad, fmt.Sprintf("%s: not measured (rows %v)", o.Description, o.Rows))
 		}

@@ -26,12 +26,17 @@ func failingServicesResponses(t *testing.T) map[string]string {
 		if i < 40 {
 			services[i]["endpoints"], services[i]["healthy"] = 0, 0
 			failures = append(failures, fields{
-				"cause": "no_endpoints", "service": host, "cluster": "outbound|80||" + host, "reason": fmt.Sprint("Service ", host, " has no endpoints"), "look_at": "Check the selector of the Service.",
+				"cause": "no_endpoints", "service": host, "cluster": "outbound|80||" + host,
+				"reason":  fmt.Sprint("Service ", host, " has no endpoints"),
+				"look_at": "Check the selector of the Service.",
 				"request": "GET /", "source": "spiffe://cluster.local/ns/default/sa/sleep", "last": at, "count": 7,
 			})
 		}
 	}
-	failures = append(failures, fields{"cause": "bad_answer", "service": services[50]["host"], "reason": "invalid HTTP response from pod api-50", "last": at, "count": 3})
+	failures = append(failures, fields{
+		"cause": "bad_answer", "service": services[50]["host"], "reason": "invalid HTTP response from pod api-50",
+		"last": at, "count": 3,
+	})
 	text := func(v any) string {
 		b, err := json.Marshal(v)
 		if err != nil {
@@ -42,9 +47,15 @@ func failingServicesResponses(t *testing.T) map[string]string {
 	return map[string]string{
 		"/services": text(services),
 		"/top": text(fields{
-			"at": at, "since": at.Add(-time.Hour), "state": "LIVE", "control": fields{"connected": true}, "failures": failures, "causes": fields{"no_endpoints": "the Service has no ready pods"},
+			"at": at, "since": at.Add(-time.Hour), "state": "LIVE", "control": fields{"connected": true},
+			"failures": failures, "causes": fields{"no_endpoints": "the Service has no ready pods"},
 			// One that was refused has no duration, and an older waypoint has null for it.
-			"routes": []fields{{"service": services[59]["host"], "port": 80, "route": "default", "requests": 1, "errors": 0, "denied": 1, "durations": nil}}, "policies": nil,
+			"routes": []fields{
+				{
+					"service": services[59]["host"], "port": 80, "route": "default", "requests": 1, "errors": 0,
+					"denied": 1, "durations": nil,
+				},
+			}, "policies": nil,
 		}),
 	}
 }
@@ -58,21 +69,25 @@ func TestFailuresAreGroupedByCause(t *testing.T) {
 		width, height int64
 		scheme        string
 	}{{1280, 800, "light"}, {1280, 800, "dark"}, {390, 844, "light"}, {390, 844, "dark"}} {
-		runActions(ctx, t, chromedp.EmulateViewport(c.width, c.height), emulateColorScheme(c.scheme), chromedp.Navigate(address))
+		runActions(ctx, t, chromedp.EmulateViewport(c.width, c.height), emulateColorScheme(c.scheme),
+			chromedp.Navigate(address))
 		waitForText(ctx, t, "#verdict", "41 of 60 services are failing (2 causes)")
 		waitForText(ctx, t, "#problems", "the Service has no ready pods")
 		waitForText(ctx, t, "#services", "team0-api-00")
 		if n := evaluateScript[int](ctx, t, `document.querySelectorAll("#problems details").length`); n != 2 {
 			t.Errorf("%d causes", n)
 		}
-		if top := evaluateScript[float64](ctx, t, `document.querySelector("#services tr").getBoundingClientRect().top`); c.width > 1000 && top > float64(c.height) {
+		if top := evaluateScript[float64](ctx, t,
+			`document.querySelector("#services tr").getBoundingClientRect().top`); c.width > 1000 &&
+			top > float64(c.height) {
 			t.Errorf("services begin at %v", top)
 		}
 		if over := evaluateScript[int](ctx, t, overflowScript); over > 0 {
 			t.Errorf("%d pixels wide, and %d too many", c.width, over)
 		}
 		saveScreenshot(ctx, t, fmt.Sprintf("closed-%d-%s.png", c.width, c.scheme))
-		runActions(ctx, t, chromedp.Click(chromedp.CSS("#problems summary")), chromedp.Click(chromedp.CSS("#services button")))
+		runActions(ctx, t, chromedp.Click(chromedp.CSS("#problems summary")),
+			chromedp.Click(chromedp.CSS("#services button")))
 		waitForText(ctx, t, "#problems .names", "team3-api-39.default")
 		if over := evaluateScript[int](ctx, t, overflowScript); over > 0 {
 			t.Errorf("%d pixels wide and opened, and %d too many", c.width, over)
@@ -94,7 +109,10 @@ func TestUIToleratesMissingAdminData(t *testing.T) {
 	waitForText(ctx, t, "#verdict", "41 of 60 services are failing")
 	waitForText(ctx, t, "#services", "team0-api-00")
 
-	responses = map[string]string{"/services": `null`, "/top": `{"at":"2026-01-01T00:00:00Z","since":"2026-01-01T00:00:00Z"}`, "/census": `{}`, "/certs": `null`}
+	responses = map[string]string{
+		"/services": `null`, "/top": `{"at":"2026-01-01T00:00:00Z","since":"2026-01-01T00:00:00Z"}`, "/census": `{}`,
+		"/certs": `null`,
+	}
 	runActions(ctx, t, chromedp.Navigate(stubAdminResponses(t, startDemo(t), responses)))
 	waitForText(ctx, t, "#verdict", "No failures")
 	waitForText(ctx, t, "#more-services", "No services use this waypoint.")
@@ -121,7 +139,8 @@ func TestRefreshKeepsSelectionAndFocus(t *testing.T) {
 			t.Fatal("the figures do not change")
 		}
 	}
-	if now := evaluateScript[string](ctx, t, `getSelection().toString() + " " + document.activeElement.textContent`); now != name+" "+name {
+	if now := evaluateScript[string](ctx, t,
+		`getSelection().toString() + " " + document.activeElement.textContent`); now != name+" "+name {
 		t.Errorf("selected, and in focus: %q", now)
 	}
 }
@@ -138,7 +157,9 @@ func evaluateScript[T any](ctx context.Context, t *testing.T, script string) T {
 // colours has the page shown to somebody who prefers a light or a dark one.
 func emulateColorScheme(scheme string) chromedp.Action[chromedp.Void] {
 	return chromedp.Func(func(ctx context.Context, t *chromedp.Target) error {
-		_, err := cdp.Call(ctx, t, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}})
+		_, err := cdp.Call(ctx, t, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+			Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}},
+		})
 		return err
 	})
 }
@@ -162,13 +183,17 @@ func saveScreenshot(ctx context.Context, t *testing.T, name string) {
 // What is wrong with the waypoint itself comes before what fails behind it, with who has to act, and is not counted among the services.
 func TestWaypointProblemsAreShownSeparately(t *testing.T) {
 	const refused = `{"kind":"clients_refused","reason":"clients reject the waypoint's certificate","look_at":"Check the root certificate.","error":"bad certificate","affects":"client 10.0.0.7","serves":"nobody","since":"2026-01-01T00:00:00Z"}`
-	responses := map[string]string{"/top": `{"at":"2026-01-01T00:01:00Z","since":"2026-01-01T00:00:00Z","state":"LIVE","control":{"connected":true},"problems":[` + refused + `]}`}
+	responses := map[string]string{
+		"/top": `{"at":"2026-01-01T00:01:00Z","since":"2026-01-01T00:00:00Z","state":"LIVE","control":{"connected":true},"problems":[` + refused + `]}`,
+	}
 	address := stubAdminResponses(t, startDemo(t), responses)
 	ctx, scriptErrors := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(address))
 	waitForText(ctx, t, "#verdict", "No services are failing, but the waypoint has a problem")
 	runActions(ctx, t, chromedp.Click(chromedp.CSS("#problems summary")))
-	for _, text := range []string{"clients reject the waypoint's certificate", "Check the root certificate.", "client 10.0.0.7", "Since "} {
+	for _, text := range []string{
+		"clients reject the waypoint's certificate", "Check the root certificate.", "client 10.0.0.7", "Since ",
+	} {
 		waitForText(ctx, t, "#problems", text)
 	}
 	saveScreenshot(ctx, t, "waypoint.png")

@@ -66,7 +66,8 @@ func startBrowser(t *testing.T) (ctx context.Context, scriptErrors func() []stri
 	if _, err := exec.LookPath("chromium"); err != nil {
 		t.Fatal("chromium is not installed; run make install-deps")
 	}
-	options := append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]), chromedp.NoSandbox, chromedp.StartTimeout(2*time.Minute))
+	options := append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]), chromedp.NoSandbox,
+		chromedp.StartTimeout(2*time.Minute))
 	allocated, stop := chromedp.NewExecAllocator(t.Context(), options...)
 	t.Cleanup(stop)
 	ctx, closeWindow := chromedp.NewContext(allocated)
@@ -151,7 +152,8 @@ func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 	waitForText(ctx, t, "#requests", "403")
 	waitForText(ctx, t, "#requests", `closest rule is default/allow-get rules[0]: method is "POST", expected "GET"`)
 
-	runActions(ctx, t, chromedp.SetValue(chromedp.CSS("input[name=client]"), "sa/admin"), chromedp.Click(chromedp.CSS("#filter button[type=submit]")))
+	runActions(ctx, t, chromedp.SetValue(chromedp.CSS("input[name=client]"), "sa/admin"),
+		chromedp.Click(chromedp.CSS("#filter button[type=submit]")))
 	waitForText(ctx, t, "#tap", "Waiting")
 	sendRequest(t, http.MethodGet, d.trafficURL+"/hello?by=curl", nil)
 	sendRequest(t, http.MethodGet, d.trafficURL+"/hello?by=admin", http.Header{"X-Demo-As": {"admin"}})
@@ -203,13 +205,15 @@ func stubAdminResponses(t *testing.T, d demoURLs, responses map[string]string) (
 func TestServiceNamesAreEscaped(t *testing.T) {
 	const name = "<img src=x onerror=alert(1)>"
 	d := startDemo(t)
-	front := stubAdminResponses(t, d, map[string]string{"/services": `[{"host":"` + name + `","endpoints":1,"healthy":1}]`})
+	front := stubAdminResponses(t, d,
+		map[string]string{"/services": `[{"host":"` + name + `","endpoints":1,"healthy":1}]`})
 	ctx, scriptErrors := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(front))
 	waitForText(ctx, t, "#services", name)
 	waitForText(ctx, t, "#tap", "Waiting")
 	sendRequest(t, http.MethodGet, d.trafficURL+"/"+url.PathEscape(name), nil)
-	sendRequest(t, http.MethodGet, d.trafficURL+"/hello", http.Header{"X-Demo-To": {"helloworld-v1"}, "User-Agent": {name}})
+	sendRequest(t, http.MethodGet, d.trafficURL+"/hello",
+		http.Header{"X-Demo-To": {"helloworld-v1"}, "User-Agent": {name}})
 	waitForText(ctx, t, "#requests", "/")
 	if images, err := chromedp.Run(ctx, chromedp.Evaluate[int](`document.images.length`)); err != nil || images != 0 {
 		t.Errorf("%d images, %v", images, err)

@@ -17,7 +17,8 @@ import (
 // waitUntil polls a JavaScript expression until it is true.
 func waitUntil(ctx context.Context, t *testing.T, expression string) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !evaluateScript[bool](ctx, t, "Boolean("+expression+")"); time.Sleep(200 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); !evaluateScript[bool](ctx, t,
+		"Boolean("+expression+")"); time.Sleep(200 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("still false: %s", expression)
 		}
@@ -43,7 +44,8 @@ func checkLayouts(ctx context.Context, t *testing.T, name string) {
 	for _, width := range []int64{1280, 390} {
 		for _, scheme := range []string{"light", "dark"} {
 			runActions(ctx, t, chromedp.EmulateViewport(width, 1900), emulateColorScheme(scheme))
-			if n := evaluateScript[int](ctx, t, `document.documentElement.scrollWidth - document.documentElement.clientWidth`); n > 0 {
+			if n := evaluateScript[int](ctx, t,
+				`document.documentElement.scrollWidth - document.documentElement.clientWidth`); n > 0 {
 				t.Errorf("the page is %d px too wide for %d px", n, width)
 			}
 			if !evaluateScript[bool](ctx, t, `document.querySelector("#services tr").children[4].checkVisibility()`) {
@@ -91,7 +93,8 @@ func TestChartsAndMap(t *testing.T) {
 	ctx, scriptErrors := startBrowser(t)
 	const orders = "orders.shop.svc.cluster.local"
 	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#open="+orders))
-	waitUntil(ctx, t, hasPath(".chart svg.rate .line")+" && "+hasPath(".chart svg.p99 .line")+" && "+hasPath(".sparkline.rate .line"))
+	waitUntil(ctx, t,
+		hasPath(".chart svg.rate .line")+" && "+hasPath(".chart svg.p99 .line")+" && "+hasPath(".sparkline.rate .line"))
 	waitForText(ctx, t, `#services tr[data-key^="cart."]`, "all denied")
 	waitForText(ctx, t, "#services tr.open", "has not changed")
 
@@ -138,15 +141,21 @@ func largeMesh(t *testing.T) map[string]string {
 			errors = 40
 		}
 		services = append(services, object{"host": host, "endpoints": 2, "healthy": 2})
-		routes = append(routes, object{"service": host, "port": 80, "route": "default", "requests": 100 + i, "errors": errors, "denied": 0})
+		routes = append(routes, object{
+			"service": host, "port": 80, "route": "default", "requests": 100 + i, "errors": errors, "denied": 0,
+		})
 		for j := range 3 {
 			caller := fmt.Sprintf("spiffe://cluster.local/ns/web/sa/client-%02d", (i+13*j)%40)
-			callers = append(callers, object{"caller": caller, "service": host, "requests": 50, "errors": errors, "denied": 0})
+			callers = append(callers, object{
+				"caller": caller, "service": host, "requests": 50, "errors": errors, "denied": 0,
+			})
 		}
 		if i < 50 || i == 1050 {
 			points := make([]object, 180)
 			for k := range points {
-				points[k] = object{"requests": 100 + (k*7+i)%23, "errors": errors * (k / 120), "p99_us": 3000 + 100*(k%9)}
+				points[k] = object{
+					"requests": 100 + (k*7+i)%23, "errors": errors * (k / 120), "p99_us": 3000 + 100*(k%9),
+				}
 			}
 			history[host] = object{"points": points, "changes": []time.Time{now.Add(-301 * time.Second)}}
 		}
@@ -154,7 +163,9 @@ func largeMesh(t *testing.T) map[string]string {
 	responses := map[string]string{}
 	for path, value := range map[string]any{
 		"/services": services, "/history": object{"end": now, "step_seconds": 5, "services": history},
-		"/top": object{"at": now, "since": now.Add(-time.Minute), "state": "LIVE", "routes": routes, "callers": callers},
+		"/top": object{
+			"at": now, "since": now.Add(-time.Minute), "state": "LIVE", "routes": routes, "callers": callers,
+		},
 	} {
 		text, err := json.Marshal(value)
 		if err != nil {
@@ -171,19 +182,23 @@ func TestChartsAndMapWithManyServices(t *testing.T) {
 	runActions(ctx, t, chromedp.Navigate(address))
 	waitForText(ctx, t, "#map-note", "of 3300 connections")
 	waitForText(ctx, t, "#map-services", "api-1050") // the failing one is not left out
-	waitUntil(ctx, t, `document.querySelectorAll("#map .node").length <= 24 && document.querySelectorAll("#services tr").length == 50`)
+	waitUntil(ctx, t,
+		`document.querySelectorAll("#map .node").length <= 24 && document.querySelectorAll("#services tr").length == 50`)
 	waitUntil(ctx, t, hasPath(".sparkline.rate .line"))
 	checkLayouts(ctx, t, "many")
 
 	// A Service far down the list can be opened by its URL, and the map follows.
 	const host = "api-1050.team0.svc.cluster.local"
-	runActions(ctx, t, chromedp.Navigate("about:blank"), chromedp.Navigate(address+"/#search=api-105&open="+host+"&map-service="+host))
+	runActions(ctx, t, chromedp.Navigate("about:blank"),
+		chromedp.Navigate(address+"/#search=api-105&open="+host+"&map-service="+host))
 	waitUntil(ctx, t, hasPath(".chart svg.errors .change"))
-	waitUntil(ctx, t, `document.querySelectorAll("#map-edges g.failing").length == 3 && document.querySelectorAll("#map .node").length == 4`)
+	waitUntil(ctx, t,
+		`document.querySelectorAll("#map-edges g.failing").length == 3 && document.querySelectorAll("#map .node").length == 4`)
 	checkLayouts(ctx, t, "many-selected")
 
 	click(ctx, t, "#map-callers .node")
-	waitUntil(ctx, t, `document.querySelectorAll("#map-callers .node").length == 1 && document.querySelectorAll("#map-services .node").length == 12`)
+	waitUntil(ctx, t,
+		`document.querySelectorAll("#map-callers .node").length == 1 && document.querySelectorAll("#map-services .node").length == 12`)
 	click(ctx, t, `th[data-column="name"] button`)
 	click(ctx, t, `th[data-column="name"] button`)
 	waitUntil(ctx, t, `document.querySelector("#services tr").dataset.key.startsWith("api-1059.")`)

@@ -23,11 +23,18 @@ func bootstrapFromPod(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
 	pod := d.Spec.Template
 	c := pod.Spec.Containers[0]
 	fields := map[string]string{
-		"metadata.name": d.Name + "-5d9c-x7", "metadata.namespace": d.Namespace, "spec.serviceAccountName": pod.Spec.ServiceAccountName,
-		"spec.nodeName": "node-1", "status.podIP": "10.244.1.7", "status.hostIP": "172.18.0.2", "metadata.labels['zone']": "a",
+		"metadata.name": d.Name + "-5d9c-x7", "metadata.namespace": d.Namespace,
+		"spec.serviceAccountName": pod.Spec.ServiceAccountName,
+		"spec.nodeName":           "node-1", "status.podIP": "10.244.1.7", "status.hostIP": "172.18.0.2",
+		"metadata.labels['zone']": "a",
 	}
-	resources := map[string]string{"limits.cpu": fmt.Sprint(c.Resources.Limits.Cpu().Value()), "limits.memory": fmt.Sprint(c.Resources.Limits.Memory().Value())}
-	o := bootstrap.Options{RootDir: t.TempDir(), Version: "0.1.0", Interfaces: func() ([]net.Addr, error) { return nil, nil }}
+	resources := map[string]string{
+		"limits.cpu":    fmt.Sprint(c.Resources.Limits.Cpu().Value()),
+		"limits.memory": fmt.Sprint(c.Resources.Limits.Memory().Value()),
+	}
+	o := bootstrap.Options{
+		RootDir: t.TempDir(), Version: "0.1.0", Interfaces: func() ([]net.Addr, error) { return nil, nil },
+	}
 	env := map[string]string{}
 	for _, e := range c.Env {
 		value := e.Value
@@ -54,7 +61,9 @@ func bootstrapFromPod(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
 	info := mountPath(t, pod.Spec, "istio-podinfo")
 	for _, item := range findVolume(t, pod.Spec, "istio-podinfo").DownwardAPI.Items {
 		var text strings.Builder
-		source := map[string]map[string]string{"metadata.labels": pod.Labels, "metadata.annotations": pod.Annotations}[item.FieldRef.FieldPath]
+		source := map[string]map[string]string{
+			"metadata.labels": pod.Labels, "metadata.annotations": pod.Annotations,
+		}[item.FieldRef.FieldPath]
 		for k, v := range source {
 			fmt.Fprintf(&text, "%s=%q\n", k, v)
 		}
@@ -103,7 +112,8 @@ func TestAgentAcceptsRenderedPod(t *testing.T) {
 			for _, d := range objects.Deployments {
 				b := bootstrapFromPod(t, d)
 				account := d.Spec.Template.Spec.ServiceAccountName
-				if want := fmt.Sprintf("waypoint~10.244.1.7~%s-5d9c-x7.%s~%s.svc.cluster.local", d.Name, d.Namespace, d.Namespace); b.Node.GetId() != want {
+				if want := fmt.Sprintf("waypoint~10.244.1.7~%s-5d9c-x7.%s~%s.svc.cluster.local", d.Name, d.Namespace,
+					d.Namespace); b.Node.GetId() != want {
 					t.Errorf("node %s, want %s", b.Node.GetId(), want)
 				}
 				if b.Node.GetCluster() != account+"."+d.Namespace {
@@ -117,7 +127,8 @@ func TestAgentAcceptsRenderedPod(t *testing.T) {
 						t.Errorf("our agent warns: %+v", r)
 					}
 				}
-				token := mountPath(t, d.Spec.Template.Spec, "istio-token") + "/" + findVolume(t, d.Spec.Template.Spec, "istio-token").Projected.Sources[0].ServiceAccountToken.Path
+				token := mountPath(t, d.Spec.Template.Spec, "istio-token") + "/" +
+					findVolume(t, d.Spec.Template.Spec, "istio-token").Projected.Sources[0].ServiceAccountToken.Path
 				if strings.TrimPrefix(b.Discovery.TokenFile, b.RootDir) != token {
 					t.Errorf("the agent reads the token from %s, the pod has it at %s", b.Discovery.TokenFile, token)
 				}
@@ -177,11 +188,16 @@ waypoints:
 		"label":         {b.Labels["team"], "mesh"},
 		"annotation":    {b.Annotations["note"], `a "quoted" one: {}`},
 		"revision":      {b.Annotations["istio.io/rev"], "canary"},
-		"drain":         {fmt.Sprintf("%t %s %s", b.Drain.ExitOnZero, b.Drain.Minimum, b.Drain.Termination), "true 7s 11s"},
-		"connections":   {fmt.Sprint(b.ConnectionLifetime), "{10m0s 20 100000}"},
-		"gateways":      {fmt.Sprint(b.TrustedGateways), "[cluster.local/ns/ingress/sa/gateway example.org/ns/edge/*]"},
-		"threads":       {fmt.Sprint(b.Concurrency), "3"}, // the CPU limit, rounded up
-		"log":           {fmt.Sprintf("%t %q %q", b.Flags.LogAsJSON, b.Flags.LogOutputLevel, b.Flags.ProxyComponentLogLevel), `true "all:debug" ""`},
+		"drain": {
+			fmt.Sprintf("%t %s %s", b.Drain.ExitOnZero, b.Drain.Minimum, b.Drain.Termination), "true 7s 11s",
+		},
+		"connections": {fmt.Sprint(b.ConnectionLifetime), "{10m0s 20 100000}"},
+		"gateways":    {fmt.Sprint(b.TrustedGateways), "[cluster.local/ns/ingress/sa/gateway example.org/ns/edge/*]"},
+		"threads":     {fmt.Sprint(b.Concurrency), "3"}, // the CPU limit, rounded up
+		"log": {
+			fmt.Sprintf("%t %q %q", b.Flags.LogAsJSON, b.Flags.LogOutputLevel, b.Flags.ProxyComponentLogLevel),
+			`true "all:debug" ""`,
+		},
 	} {
 		if pair[0] != pair[1] {
 			t.Errorf("%s: the agent has %q, want %q", setting, pair[0], pair[1])

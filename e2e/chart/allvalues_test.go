@@ -33,7 +33,8 @@ func TestAllValuesCanBeOverridden(t *testing.T) {
 		t.Error("not changed in testdata/every.yaml:", path)
 	}
 	_, objects := mustRender(t, string(values))
-	if len(objects.Deployments) != 2 || len(objects.PrometheusRules) != 1 || len(objects.PodMonitors) != 2 || len(objects.NetworkPolicies) != 2 || len(objects.ConfigMaps) != 2 {
+	if len(objects.Deployments) != 2 || len(objects.PrometheusRules) != 1 || len(objects.PodMonitors) != 2 ||
+		len(objects.NetworkPolicies) != 2 || len(objects.ConfigMaps) != 2 {
 		t.Errorf("got %+v", objects)
 	}
 }

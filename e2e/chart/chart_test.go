@@ -69,7 +69,8 @@ func TestExamplesMatchGolden(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r, objects := mustRender(t, values)
 			checkConsistency(t, objects)
-			got := strings.Join(r.Manifests, "\n---\n") + "\n---\n# NOTES\n" + regexp.MustCompile(`(?m)^`).ReplaceAllString(strings.TrimSpace(r.Notes), "# ") + "\n"
+			got := strings.Join(r.Manifests, "\n---\n") + "\n---\n# NOTES\n" +
+				regexp.MustCompile(`(?m)^`).ReplaceAllString(strings.TrimSpace(r.Notes), "# ") + "\n"
 			golden := filepath.Join("testdata", name+".golden.yaml")
 			if *update {
 				if err := os.WriteFile(golden, []byte(got), 0o600); err != nil {
@@ -91,7 +92,8 @@ func TestExamplesMatchGolden(t *testing.T) {
 func checkConsistency(t *testing.T, o Objects) {
 	t.Helper()
 	if len(o.Deployments) == 0 || len(o.Services) != len(o.Deployments) || len(o.Gateways) != len(o.Deployments) {
-		t.Fatalf("%d Deployments, %d Services, %d Gateways: want one of each per waypoint", len(o.Deployments), len(o.Services), len(o.Gateways))
+		t.Fatalf("%d Deployments, %d Services, %d Gateways: want one of each per waypoint", len(o.Deployments),
+			len(o.Services), len(o.Gateways))
 	}
 	for key, d := range o.Deployments {
 		pod := labels.Set(d.Spec.Template.Labels)
@@ -112,7 +114,8 @@ func checkConsistency(t *testing.T, o Objects) {
 			selects("a topologySpreadConstraint", c.LabelSelector)
 		}
 		if h, ok := o.Autoscalers[key]; ok {
-			if h.Spec.ScaleTargetRef.Kind != d.Kind || h.Spec.ScaleTargetRef.Name != d.Name || h.Spec.ScaleTargetRef.APIVersion != d.APIVersion {
+			if h.Spec.ScaleTargetRef.Kind != d.Kind || h.Spec.ScaleTargetRef.Name != d.Name ||
+				h.Spec.ScaleTargetRef.APIVersion != d.APIVersion {
 				t.Errorf("%s: the HPA scales %+v", key, h.Spec.ScaleTargetRef)
 			}
 			if d.Spec.Replicas != nil {
@@ -121,7 +124,8 @@ func checkConsistency(t *testing.T, o Objects) {
 			down := h.Spec.Behavior.ScaleDown.Policies
 			for _, p := range down {
 				if int64(p.PeriodSeconds) < *d.Spec.Template.Spec.TerminationGracePeriodSeconds {
-					t.Errorf("%s: a pod may go every %d s, before the one before it has drained (%d s)", key, p.PeriodSeconds, *d.Spec.Template.Spec.TerminationGracePeriodSeconds)
+					t.Errorf("%s: a pod may go every %d s, before the one before it has drained (%d s)", key,
+						p.PeriodSeconds, *d.Spec.Template.Spec.TerminationGracePeriodSeconds)
 				}
 			}
 		}
@@ -202,15 +206,18 @@ extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: mine, namespac
 	}
 	pod := o.Deployments["shop/a"].Spec.Template
 	for _, selector := range []*metav1.LabelSelector{&m.Spec.Selector, &n.Spec.PodSelector} {
-		if s, err := metav1.LabelSelectorAsSelector(selector); err != nil || s.Empty() || !s.Matches(labels.Set(pod.Labels)) {
+		if s, err := metav1.LabelSelectorAsSelector(selector); err != nil || s.Empty() ||
+			!s.Matches(labels.Set(pod.Labels)) {
 			t.Errorf("%v does not select the pods: %v", selector, err)
 		}
 	}
 	e := m.Spec.PodMetricsEndpoints
-	if len(e) != 1 || e[0].Path != pod.Annotations["prometheus.io/path"] || e[0].Interval != "15s" || m.Labels["release"] != "prometheus" || m.Labels["helm.sh/chart"] == "" {
+	if len(e) != 1 || e[0].Path != pod.Annotations["prometheus.io/path"] || e[0].Interval != "15s" ||
+		m.Labels["release"] != "prometheus" || m.Labels["helm.sh/chart"] == "" {
 		t.Errorf("the monitor %+v", m)
 	}
-	if !slices.ContainsFunc(pod.Spec.Containers[0].Ports, func(p corev1.ContainerPort) bool { return p.Name == e[0].Port }) {
+	if !slices.ContainsFunc(pod.Spec.Containers[0].Ports,
+		func(p corev1.ContainerPort) bool { return p.Name == e[0].Port }) {
 		t.Errorf("the pod has no port %s", e[0].Port)
 	}
 	if o.ConfigMaps["shop/mine"] == nil {
@@ -231,7 +238,8 @@ waypoints:
 	if a == nil || b == nil || c == nil {
 		t.Fatalf("got %v", o.Deployments)
 	}
-	if o.Autoscalers["shop/a"] == nil || o.DisruptionBudgets["shop/a"] == nil || o.Autoscalers["other/b"] != nil || o.DisruptionBudgets["other/b"] != nil {
+	if o.Autoscalers["shop/a"] == nil || o.DisruptionBudgets["shop/a"] == nil || o.Autoscalers["other/b"] != nil ||
+		o.DisruptionBudgets["other/b"] != nil {
 		t.Error("hpa and pdb: a has both, b none")
 	}
 	if *b.Spec.Replicas != 0 {
@@ -250,10 +258,12 @@ waypoints:
 	if l := b.Spec.Template.Labels; l["a"] != "b" || l["c"] != "d" {
 		t.Error("objects are merged:", l)
 	}
-	if o.ServiceAccounts["other/b"] == nil || o.ServiceAccounts["other/c"] != nil || c.Spec.Template.Spec.ServiceAccountName != "b" {
+	if o.ServiceAccounts["other/b"] == nil || o.ServiceAccounts["other/c"] != nil ||
+		c.Spec.Template.Spec.ServiceAccountName != "b" {
 		t.Error("c runs as b, which b creates:", o.ServiceAccounts)
 	}
-	if r := c.Spec.Template.Spec.Containers[0].Resources; r.Requests.Cpu().String() != "1500m" || r.Limits.Cpu().String() != "2" {
+	if r := c.Spec.Template.Spec.Containers[0].Resources; r.Requests.Cpu().String() != "1500m" ||
+		r.Limits.Cpu().String() != "2" {
 		t.Error("c:", r)
 	}
 }
@@ -263,16 +273,19 @@ func TestDashboards(t *testing.T) {
 	if _, o := mustRender(t, ""); len(o.ConfigMaps) != 0 {
 		t.Errorf("not asked for: %v", o.ConfigMaps)
 	}
-	_, o := mustRender(t, `dashboards: {enabled: true, namespace: monitoring, labels: {team: mesh}, annotations: {grafana_folder: Istio}}`)
+	_, o := mustRender(t,
+		`dashboards: {enabled: true, namespace: monitoring, labels: {team: mesh}, annotations: {grafana_folder: Istio}}`)
 	c := o.ConfigMaps["monitoring/demo-dashboard-waypoint"]
 	if c == nil {
 		t.Fatalf("got %v", o.ConfigMaps)
 	}
-	if c.Labels["grafana_dashboard"] != "1" || c.Labels["team"] != "mesh" || c.Annotations["grafana_folder"] != "Istio" {
+	if c.Labels["grafana_dashboard"] != "1" || c.Labels["team"] != "mesh" ||
+		c.Annotations["grafana_folder"] != "Istio" {
 		t.Error(c.ObjectMeta)
 	}
 	file, err := fs.ReadFile(charts.Waypoint(), "dashboards/waypoint.json")
-	if err != nil || c.Data["waypoint.json"] != strings.TrimSpace(string(file)) || !json.Valid([]byte(c.Data["waypoint.json"])) {
+	if err != nil || c.Data["waypoint.json"] != strings.TrimSpace(string(file)) ||
+		!json.Valid([]byte(c.Data["waypoint.json"])) {
 		t.Errorf("the content is not the file's (%v)", err)
 	}
 }
@@ -292,7 +305,8 @@ func TestAlerts(t *testing.T) {
 		t.Fatal(err)
 	}
 	var file struct{ Groups []any }
-	if err := yaml.Unmarshal(raw, &file); err != nil || len(file.Groups) == 0 || !reflect.DeepEqual(r.Spec.Groups, file.Groups) {
+	if err := yaml.Unmarshal(raw, &file); err != nil || len(file.Groups) == 0 ||
+		!reflect.DeepEqual(r.Spec.Groups, file.Groups) {
 		t.Errorf("the groups are not those of the file (%v)", err)
 	}
 }
@@ -301,7 +315,8 @@ func TestAlerts(t *testing.T) {
 func TestHelmLoadsReleasePackage(t *testing.T) {
 	dir := t.TempDir()
 	packed := filepath.Join(dir, "waypoint-9.8.7.tgz")
-	c := exec.CommandContext(t.Context(), "go", "run", "github.com/gowaypoint/gowaypoint/charts/image", "-chart", packed, "-tag", "charts/waypoint:9.8.7", "-out", filepath.Join(dir, "chart.tar"))
+	c := exec.CommandContext(t.Context(), "go", "run", "github.com/gowaypoint/gowaypoint/charts/image", "-chart",
+		packed, "-tag", "charts/waypoint:9.8.7", "-out", filepath.Join(dir, "chart.tar"))
 	if out, err := c.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -316,7 +331,9 @@ func TestHelmLoadsReleasePackage(t *testing.T) {
 	if got.Metadata.Version != "9.8.7" || got.Metadata.AppVersion != "9.8.7" || got.Validate() != nil {
 		t.Errorf("metadata %+v, %v", got.Metadata, got.Validate())
 	}
-	if len(got.Templates) != len(want.Templates) || len(got.Files) != len(want.Files) || !reflect.DeepEqual(got.Values, want.Values) || string(got.Schema) != string(want.Schema) {
-		t.Errorf("%d templates and %d files, want %d and %d", len(got.Templates), len(got.Files), len(want.Templates), len(want.Files))
+	if len(got.Templates) != len(want.Templates) || len(got.Files) != len(want.Files) ||
+		!reflect.DeepEqual(got.Values, want.Values) || string(got.Schema) != string(want.Schema) {
+		t.Errorf("%d templates and %d files, want %d and %d", len(got.Templates), len(got.Files), len(want.Templates),
+			len(want.Files))
 	}
 }

@@ -54,17 +54,23 @@ type PodMonitor struct {
 // Decode reads manifests strictly. An unknown field, a key that is there twice, an unexpected kind and an object that is there twice are errors.
 func Decode(manifests []string) (Objects, error) {
 	scheme := runtime.NewScheme()
-	for _, add := range []func(*runtime.Scheme) error{corev1.AddToScheme, appsv1.AddToScheme, autoscalingv2.AddToScheme, policyv1.AddToScheme, networkingv1.AddToScheme, gatewayv1.Install} {
+	for _, add := range []func(*runtime.Scheme) error{
+		corev1.AddToScheme, appsv1.AddToScheme, autoscalingv2.AddToScheme, policyv1.AddToScheme,
+		networkingv1.AddToScheme, gatewayv1.Install,
+	} {
 		if err := add(scheme); err != nil {
 			return Objects{}, err
 		}
 	}
 	decoder := serializer.NewCodecFactory(scheme, serializer.EnableStrict).UniversalDeserializer()
 	out := Objects{
-		Deployments: map[string]*appsv1.Deployment{}, Services: map[string]*corev1.Service{}, ServiceAccounts: map[string]*corev1.ServiceAccount{},
-		Gateways: map[string]*gatewayv1.Gateway{}, Autoscalers: map[string]*autoscalingv2.HorizontalPodAutoscaler{},
+		Deployments: map[string]*appsv1.Deployment{}, Services: map[string]*corev1.Service{},
+		ServiceAccounts:   map[string]*corev1.ServiceAccount{},
+		Gateways:          map[string]*gatewayv1.Gateway{},
+		Autoscalers:       map[string]*autoscalingv2.HorizontalPodAutoscaler{},
 		DisruptionBudgets: map[string]*policyv1.PodDisruptionBudget{}, ConfigMaps: map[string]*corev1.ConfigMap{},
-		NetworkPolicies: map[string]*networkingv1.NetworkPolicy{}, PodMonitors: map[string]*PodMonitor{}, PrometheusRules: map[string]*PrometheusRule{},
+		NetworkPolicies: map[string]*networkingv1.NetworkPolicy{}, PodMonitors: map[string]*PodMonitor{},
+		PrometheusRules: map[string]*PrometheusRule{},
 	}
 	for _, text := range manifests {
 		if handled, err := out.decodePrometheusObject(text); err != nil {

@@ -32,7 +32,8 @@ func istioDir(t *testing.T) string {
 // test gives the template no values; here they get the ones that a default installation has.
 func istioTemplateObjects(t *testing.T, istio string) Objects {
 	t.Helper()
-	raw, err := os.ReadFile(filepath.Join(istio, "pilot/pkg/config/kube/gatewaycommon/testdata/deployment/waypoint.yaml"))
+	raw, err := os.ReadFile(filepath.Join(istio,
+		"pilot/pkg/config/kube/gatewaycommon/testdata/deployment/waypoint.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +58,8 @@ func istioTemplateObjects(t *testing.T, istio string) Objects {
 	}
 	var manifests []string
 	for _, m := range strings.Split(text, "\n---\n") {
-		if m = strings.TrimSuffix(strings.TrimSpace(m), "---"); m != "" && !strings.Contains(m, "kind: Gateway\nmetadata:\n  annotations:\n    gateway.istio.io/controller-version") {
+		if m = strings.TrimSuffix(strings.TrimSpace(m), "---"); m != "" &&
+			!strings.Contains(m, "kind: Gateway\nmetadata:\n  annotations:\n    gateway.istio.io/controller-version") {
 			manifests = append(manifests, m)
 		}
 	}
@@ -94,7 +96,8 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 		t.Errorf("ISTIO_META_ENABLE_HBONE is %q, unlike in Istio's ambient profile", v)
 	}
 	// Istio's test has no resources; its chart has.
-	if diff := kdiff.Diff(istioDefaultResources(t, istio), gotC.Resources); !sameYAML(t, istioDefaultResources(t, istio), gotC.Resources) {
+	if diff := kdiff.Diff(istioDefaultResources(t, istio),
+		gotC.Resources); !sameYAML(t, istioDefaultResources(t, istio), gotC.Resources) {
 		t.Errorf("resources (-Istio +ours):\n%s", diff)
 	}
 	gotC.Resources = corev1.ResourceRequirements{}
@@ -104,7 +107,9 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 	want.Spec.TerminationGracePeriodSeconds = &thirty
 	// It waits for istiod however long, and keeps to the pod security standard "restricted".
 	wantC.StartupProbe.FailureThreshold = math.MaxInt32
-	want.Spec.SecurityContext = &corev1.PodSecurityContext{SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault}}
+	want.Spec.SecurityContext = &corev1.PodSecurityContext{
+		SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
+	}
 
 	if !sameYAML(t, want, got) {
 		t.Errorf("the pod differs (-Istio +ours):\n%s", kdiff.Diff(want, got))
@@ -118,7 +123,10 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 			t.Errorf("%s differs (-Istio +ours):\n%s", name, kdiff.Diff(pair[0], pair[1]))
 		}
 	}
-	for _, label := range []string{"gateway.istio.io/managed", "gateway.networking.k8s.io/gateway-class-name", "gateway.networking.k8s.io/gateway-name"} {
+	for _, label := range []string{
+		"gateway.istio.io/managed", "gateway.networking.k8s.io/gateway-class-name",
+		"gateway.networking.k8s.io/gateway-name",
+	} {
 		if w, g := stock.Deployments[key].Labels[label], rendered.Deployments[key].Labels[label]; w != g {
 			t.Errorf("Deployment label %s: Istio %q, ours %q", label, w, g)
 		}
@@ -135,7 +143,8 @@ func TestIstiodIsManagedRuleUnchanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	rule := regexp.MustCompile(`(?s)\nfunc IsManaged\(.*?\n}\n`).FindString(string(raw))
-	if strings.Join(strings.Fields(rule), " ") != `func IsManaged(gw *gatewayv1.GatewaySpec) bool { if !features.EnableGatewayAPIManualDeployment { return true } `+
+	if strings.Join(strings.Fields(rule),
+		" ") != `func IsManaged(gw *gatewayv1.GatewaySpec) bool { if !features.EnableGatewayAPIManualDeployment { return true } `+
 		`if len(gw.Addresses) == 0 { return true } if len(gw.Addresses) > 1 { return false } `+
 		`if t := gw.Addresses[0].Type; t == nil || *t == gatewayv1.IPAddressType { return true } return false }` {
 		t.Errorf("istiod's rule has changed:\n%s", rule)

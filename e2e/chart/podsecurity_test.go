@@ -34,7 +34,8 @@ func TestTypicalValuesMeetRestrictedStandard(t *testing.T) {
 			_, objects := mustRender(t, values)
 			checkConsistency(t, objects)
 			for key, d := range objects.Deployments {
-				result := policy.AggregateCheckResults(evaluator.EvaluatePod(restricted, &d.Spec.Template.ObjectMeta, &d.Spec.Template.Spec))
+				result := policy.AggregateCheckResults(evaluator.EvaluatePod(restricted, &d.Spec.Template.ObjectMeta,
+					&d.Spec.Template.Spec))
 				if !result.Allowed {
 					t.Errorf("%s: %s", key, result.ForbiddenDetail())
 				}

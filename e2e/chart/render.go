@@ -40,7 +40,8 @@ func Render(ctx context.Context, dir fs.FS, release, namespace, values string) (
 	if err := yaml.UnmarshalStrict([]byte(values), &given); err != nil {
 		return Rendered{}, fmt.Errorf("values: %w", err)
 	}
-	top, err := util.ToRenderValues(loaded, given, common.ReleaseOptions{Name: release, Namespace: namespace, Revision: 1, IsInstall: true}, nil)
+	top, err := util.ToRenderValues(loaded, given,
+		common.ReleaseOptions{Name: release, Namespace: namespace, Revision: 1, IsInstall: true}, nil)
 	if err != nil {
 		return Rendered{}, err
 	}
@@ -63,7 +64,8 @@ func Render(ctx context.Context, dir fs.FS, release, namespace, values string) (
 			if err != nil {
 				return Rendered{}, fmt.Errorf("%s: %w", name, err)
 			}
-			if text := strings.TrimSpace(string(bytes.TrimPrefix(bytes.TrimSpace(document), []byte("---")))); text != "" {
+			if text := strings.TrimSpace(string(bytes.TrimPrefix(bytes.TrimSpace(document),
+				[]byte("---")))); text != "" {
 				out.Manifests = append(out.Manifests, text)
 			}
 		}

@@ -14,67 +14,136 @@ import (
 // Wrong values are refused before anything is rendered, with an error that names the key.
 func TestInvalidValuesAreRejected(t *testing.T) {
 	for name, tc := range map[string]struct{ values, want string }{
-		"negative replicas":            {`waypoints: [{name: a, replicas: -1}]`, "/waypoints/0/replicas"},
-		"negative default":             {`defaults: {replicas: -1}`, "/defaults/replicas"},
-		"half a replica":               {`defaults: {replicas: 1.5}`, "/defaults/replicas"},
-		"unknown key":                  {`replicaCount: 2`, "replicaCount"},
-		"unknown key of a waypoint":    {`waypoints: [{name: a, replica: 2}]`, "'replica'"},
-		"unknown key, nested":          {`defaults: {drain: {seconds: 2}}`, "'seconds'"},
-		"age without a unit":           {`defaults: {connections: {maxAge: "10"}}`, "/defaults/connections/maxAge"},
-		"unknown key of istio":         {`istio: {hub: x}`, "'hub'"},
-		"dashboard nobody looks for":   {`dashboards: {labels: null}`, "'labels'"},
-		"label that is not text":       {`dashboards: {labels: {grafana_dashboard: 1}}`, "/dashboards/labels/grafana_dashboard"},
-		"no waypoint":                  {`waypoints: []`, "/waypoints"},
-		"no name":                      {`waypoints: [{namespace: a}]`, "'name'"},
-		"name of no Service":           {`waypoints: [{name: 1st}]`, "/waypoints/0/name"},
-		"for something else":           {`defaults: {for: services}`, "/defaults/for"},
-		"env that is not text":         {`defaults: {proxyMetadata: {A: 1}}`, "/defaults/proxyMetadata/A"},
-		"metadata of identity":         {`defaults: {proxyMetadata: {TRUST_DOMAIN: x}}`, "/defaults/proxyMetadata/TRUST_DOMAIN"},
-		"env of identity":              {`defaults: {env: [{name: POD_NAME, value: x}]}`, "/defaults/env/0/name"},
-		"drain in metadata":            {`defaults: {proxyMetadata: {EXIT_ON_ZERO_ACTIVE_CONNECTIONS: "true"}}`, "/defaults/proxyMetadata/EXIT_ON_ZERO_ACTIVE_CONNECTIONS"},
-		"discoveryAddress twice":       {`defaults: {proxyConfig: {discoveryAddress: "a:1"}}`, "/defaults/proxyConfig/discoveryAddress"},
-		"role labels":                  {`defaults: {podLabels: {sidecar.istio.io/inject: "true"}}`, "/defaults/podLabels/sidecar.istio.io~1inject"},
-		"address without port":         {`istio: {caAddress: istiod}`, "/istio/caAddress"},
-		"digest that is none":          {`defaults: {image: {digest: abc}}`, "/defaults/image/digest"},
-		"too much unavailable":         {`defaults: {rollingUpdate: {maxUnavailable: "101%"}}`, "/defaults/rollingUpdate/maxUnavailable"},
-		"quantity that is none":        {`defaults: {resources: {limits: {memory: 1 GB}}}`, "/defaults/resources/limits/memory"},
-		"HPA to zero":                  {`defaults: {hpa: {minReplicas: 0}}`, "/defaults/hpa/minReplicas"},
-		"names twice":                  {`waypoints: [{name: a}, {name: a}]`, "shop/a is listed twice"},
-		"account created twice":        {`waypoints: [{name: a}, {name: b, serviceAccount: a}]`, "both create service account shop/a"},
-		"serves its own account":       {`waypoints: [{name: a, for: all, servesServiceAccount: a}]`, "runs as the account it serves"},
+		"negative replicas":          {`waypoints: [{name: a, replicas: -1}]`, "/waypoints/0/replicas"},
+		"negative default":           {`defaults: {replicas: -1}`, "/defaults/replicas"},
+		"half a replica":             {`defaults: {replicas: 1.5}`, "/defaults/replicas"},
+		"unknown key":                {`replicaCount: 2`, "replicaCount"},
+		"unknown key of a waypoint":  {`waypoints: [{name: a, replica: 2}]`, "'replica'"},
+		"unknown key, nested":        {`defaults: {drain: {seconds: 2}}`, "'seconds'"},
+		"age without a unit":         {`defaults: {connections: {maxAge: "10"}}`, "/defaults/connections/maxAge"},
+		"unknown key of istio":       {`istio: {hub: x}`, "'hub'"},
+		"dashboard nobody looks for": {`dashboards: {labels: null}`, "'labels'"},
+		"label that is not text": {
+			`dashboards: {labels: {grafana_dashboard: 1}}`, "/dashboards/labels/grafana_dashboard",
+		},
+		"no waypoint":          {`waypoints: []`, "/waypoints"},
+		"no name":              {`waypoints: [{namespace: a}]`, "'name'"},
+		"name of no Service":   {`waypoints: [{name: 1st}]`, "/waypoints/0/name"},
+		"for something else":   {`defaults: {for: services}`, "/defaults/for"},
+		"env that is not text": {`defaults: {proxyMetadata: {A: 1}}`, "/defaults/proxyMetadata/A"},
+		"metadata of identity": {
+			`defaults: {proxyMetadata: {TRUST_DOMAIN: x}}`, "/defaults/proxyMetadata/TRUST_DOMAIN",
+		},
+		"env of identity": {`defaults: {env: [{name: POD_NAME, value: x}]}`, "/defaults/env/0/name"},
+		"drain in metadata": {
+			`defaults: {proxyMetadata: {EXIT_ON_ZERO_ACTIVE_CONNECTIONS: "true"}}`,
+			"/defaults/proxyMetadata/EXIT_ON_ZERO_ACTIVE_CONNECTIONS",
+		},
+		"discoveryAddress twice": {
+			`defaults: {proxyConfig: {discoveryAddress: "a:1"}}`, "/defaults/proxyConfig/discoveryAddress",
+		},
+		"role labels": {
+			`defaults: {podLabels: {sidecar.istio.io/inject: "true"}}`, "/defaults/podLabels/sidecar.istio.io~1inject",
+		},
+		"address without port": {`istio: {caAddress: istiod}`, "/istio/caAddress"},
+		"digest that is none":  {`defaults: {image: {digest: abc}}`, "/defaults/image/digest"},
+		"too much unavailable": {
+			`defaults: {rollingUpdate: {maxUnavailable: "101%"}}`, "/defaults/rollingUpdate/maxUnavailable",
+		},
+		"quantity that is none": {
+			`defaults: {resources: {limits: {memory: 1 GB}}}`, "/defaults/resources/limits/memory",
+		},
+		"HPA to zero": {`defaults: {hpa: {minReplicas: 0}}`, "/defaults/hpa/minReplicas"},
+		"names twice": {`waypoints: [{name: a}, {name: a}]`, "shop/a is listed twice"},
+		"account created twice": {
+			`waypoints: [{name: a}, {name: b, serviceAccount: a}]`, "both create service account shop/a",
+		},
+		"serves its own account": {
+			`waypoints: [{name: a, for: all, servesServiceAccount: a}]`, "runs as the account it serves",
+		},
 		"serves an account's Services": {`waypoints: [{name: a, servesServiceAccount: b}]`, "set for: workload"},
-		"killed while it drains":       {`defaults: {drain: {terminationDrainSeconds: 30}}`, "is killed after drain.terminationGracePeriodSeconds, 30 s"},
-		"killed before it counts":      {`defaults: {drain: {exitOnZeroActiveConnections: true, minimumDrainSeconds: 40}}`, "drains for 40 s"},
-		"HPA upside down":              {`defaults: {hpa: {enabled: true, minReplicas: 9}}`, "hpa.minReplicas 9 above"},
-		"PDB that says two things":     {`defaults: {pdb: {enabled: true, minAvailable: 1, maxUnavailable: 1}}`, "set only one"},
-		"PDB that blocks nodes":        {`defaults: {replicas: 2, pdb: {enabled: true, minAvailable: 2}}`, "this would block node drains"},
-		"PDB of one pod in per cent":   {`defaults: {pdb: {enabled: true, minAvailable: 50%}}`, "this would block node drains"},
-		"PDB that rounds up to all":    {`defaults: {replicas: 3, pdb: {enabled: true, minAvailable: 67%}}`, "this would block node drains"},
-		"PDB that lets nobody go":      {`defaults: {replicas: 3, pdb: {enabled: true, maxUnavailable: 0}}`, "pdb.maxUnavailable 0"},
-		"PDB that lets 0 % go":         {`defaults: {replicas: 3, pdb: {enabled: true, maxUnavailable: 0%}}`, "pdb.maxUnavailable 0%"},
-		"no pod can be replaced":       {`defaults: {rollingUpdate: {maxSurge: 0}}`, "no pod could ever be replaced"},
-		"request above the limit":      {`defaults: {resources: {requests: {memory: 2Gi}}}`, "resources.requests.memory 2Gi above"},
-		"request above it, of CPU":     {`defaults: {resources: {requests: {cpu: 1500m}, limits: {cpu: 1}}}`, "resources.requests.cpu 1500m above"},
-		"profile of no file":           {`defaults: {seccompProfile: {type: Localhost}}`, "set localhostProfile if and only if"},
-		"file of no profile":           {`defaults: {seccompProfile: {localhostProfile: a}}`, "set localhostProfile if and only if"},
-		"no name server":               {`defaults: {dnsPolicy: None}`, "no dnsConfig.nameservers"},
-		"two families for one":         {`defaults: {ipFamilyPolicy: SingleStack, ipFamilies: [IPv4, IPv6]}`, "two ipFamilies"},
-		"family that is none":          {`defaults: {ipFamilies: [IPv5]}`, "/defaults/ipFamilies/0"},
-		"mount of nothing":             {`defaults: {volumeMounts: [{name: a, mountPath: /a}]}`, "mounts the volume a"},
-		"two mounts at one place":      {`defaults: {volumeMounts: [{name: istio-data, mountPath: /etc/istio/pod}]}`, "two volumeMounts at /etc/istio/pod"},
-		"volume twice":                 {`defaults: {volumes: [{name: a, emptyDir: {}}, {name: a, emptyDir: {}}]}`, "the volume a twice"},
-		"volume without a source":      {`defaults: {volumes: [{name: a}]}`, "/defaults/volumes/0"},
-		"container twice":              {`defaults: {additionalContainers: [{name: istio-proxy, image: a}]}`, "two containers istio-proxy"},
-		"container without an image":   {`defaults: {initContainers: [{name: a}]}`, "/defaults/initContainers/0"},
-		"label that is too long":       {`defaults: {podLabels: {a: "0123456789012345678901234567890123456789012345678901234567890123"}}`, "/defaults/podLabels/a"},
-		"label with a blank":           {`defaults: {deploymentLabels: {a: "b c"}}`, "/defaults/deploymentLabels/a"},
-		"annotation without a name":    {`defaults: {podAnnotations: {"a b": c}}`, "'a b' does not match"},
-		"toleration of what":           {`defaults: {tolerations: [{operator: Exists, value: a}]}`, "operator Exists and a value"},
-		"toleration for some seconds":  {`defaults: {tolerations: [{key: a, tolerationSeconds: 3}]}`, "requires effect NoExecute"},
-		"spread over nothing":          {`defaults: {topologySpreadConstraints: [{maxSkew: 1}]}`, "/defaults/topologySpreadConstraints/0"},
-		"hook that does two things":    {`defaults: {lifecycle: {preStop: {sleep: {seconds: 1}, exec: {command: [a]}}}}`, "/defaults/lifecycle/preStop"},
-		"env from two places":          {`defaults: {env: [{name: A, value: b, valueFrom: {fieldRef: {fieldPath: a}}}]}`, "/defaults/env/0"},
-		"env twice":                    {`defaults: {env: [{name: A, value: "1"}, {name: A, value: "2"}]}`, "env A twice"},
+		"killed while it drains": {
+			`defaults: {drain: {terminationDrainSeconds: 30}}`,
+			"is killed after drain.terminationGracePeriodSeconds, 30 s",
+		},
+		"killed before it counts": {
+			`defaults: {drain: {exitOnZeroActiveConnections: true, minimumDrainSeconds: 40}}`, "drains for 40 s",
+		},
+		"HPA upside down": {`defaults: {hpa: {enabled: true, minReplicas: 9}}`, "hpa.minReplicas 9 above"},
+		"PDB that says two things": {
+			`defaults: {pdb: {enabled: true, minAvailable: 1, maxUnavailable: 1}}`, "set only one",
+		},
+		"PDB that blocks nodes": {
+			`defaults: {replicas: 2, pdb: {enabled: true, minAvailable: 2}}`, "this would block node drains",
+		},
+		"PDB of one pod in per cent": {
+			`defaults: {pdb: {enabled: true, minAvailable: 50%}}`, "this would block node drains",
+		},
+		"PDB that rounds up to all": {
+			`defaults: {replicas: 3, pdb: {enabled: true, minAvailable: 67%}}`, "this would block node drains",
+		},
+		"PDB that lets nobody go": {
+			`defaults: {replicas: 3, pdb: {enabled: true, maxUnavailable: 0}}`, "pdb.maxUnavailable 0",
+		},
+		"PDB that lets 0 % go": {
+			`defaults: {replicas: 3, pdb: {enabled: true, maxUnavailable: 0%}}`, "pdb.maxUnavailable 0%",
+		},
+		"no pod can be replaced": {`defaults: {rollingUpdate: {maxSurge: 0}}`, "no pod could ever be replaced"},
+		"request above the limit": {
+			`defaults: {resources: {requests: {memory: 2Gi}}}`, "resources.requests.memory 2Gi above",
+		},
+		"request above it, of CPU": {
+			`defaults: {resources: {requests: {cpu: 1500m}, limits: {cpu: 1}}}`, "resources.requests.cpu 1500m above",
+		},
+		"profile of no file": {
+			`defaults: {seccompProfile: {type: Localhost}}`, "set localhostProfile if and only if",
+		},
+		"file of no profile": {
+			`defaults: {seccompProfile: {localhostProfile: a}}`, "set localhostProfile if and only if",
+		},
+		"no name server": {`defaults: {dnsPolicy: None}`, "no dnsConfig.nameservers"},
+		"two families for one": {
+			`defaults: {ipFamilyPolicy: SingleStack, ipFamilies: [IPv4, IPv6]}`, "two ipFamilies",
+		},
+		"family that is none": {`defaults: {ipFamilies: [IPv5]}`, "/defaults/ipFamilies/0"},
+		"mount of nothing":    {`defaults: {volumeMounts: [{name: a, mountPath: /a}]}`, "mounts the volume a"},
+		"two mounts at one place": {
+			`defaults: {volumeMounts: [{name: istio-data, mountPath: /etc/istio/pod}]}`,
+			"two volumeMounts at /etc/istio/pod",
+		},
+		"volume twice": {
+			`defaults: {volumes: [{name: a, emptyDir: {}}, {name: a, emptyDir: {}}]}`, "the volume a twice",
+		},
+		"volume without a source": {`defaults: {volumes: [{name: a}]}`, "/defaults/volumes/0"},
+		"container twice": {
+			`defaults: {additionalContainers: [{name: istio-proxy, image: a}]}`, "two containers istio-proxy",
+		},
+		"container without an image": {`defaults: {initContainers: [{name: a}]}`, "/defaults/initContainers/0"},
+		"label that is too long": {
+			`defaults: {podLabels: {a: "0123456789012345678901234567890123456789012345678901234567890123"}}`,
+			"/defaults/podLabels/a",
+		},
+		"label with a blank":        {`defaults: {deploymentLabels: {a: "b c"}}`, "/defaults/deploymentLabels/a"},
+		"annotation without a name": {`defaults: {podAnnotations: {"a b": c}}`, "'a b' does not match"},
+		"toleration of what": {
+			`defaults: {tolerations: [{operator: Exists, value: a}]}`, "operator Exists and a value",
+		},
+		"toleration for some seconds": {
+			`defaults: {tolerations: [{key: a, tolerationSeconds: 3}]}`, "requires effect NoExecute",
+		},
+		"spread over nothing": {
+			`defaults: {topologySpreadConstraints: [{maxSkew: 1}]}`, "/defaults/topologySpreadConstraints/0",
+		},
+		"hook that does two things": {
+			`defaults: {lifecycle: {preStop: {sleep: {seconds: 1}, exec: {command: [a]}}}}`,
+			"/defaults/lifecycle/preStop",
+		},
+		"env from two places": {
+			`defaults: {env: [{name: A, value: b, valueFrom: {fieldRef: {fieldPath: a}}}]}`, "/defaults/env/0",
+		},
+		"env twice": {
+			`defaults: {env: [{name: A, value: "1"}, {name: A, value: "2"}]}`, "env A twice",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, err := Render(t.Context(), charts.Waypoint(), releaseName, releaseNamespace, tc.values)

@@ -106,7 +106,8 @@ type collectorProcess struct {
 func (p *collectorProcess) start(t *testing.T, behavior string) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0]) //nolint:gosec,noctx // ourselves; the test kills it
-	cmd.Env = append(os.Environ(), collectorProtocolEnv+"="+p.protocol, collectorAddressEnv+"="+p.address, collectorBehaviorEnv+"="+behavior)
+	cmd.Env = append(os.Environ(), collectorProtocolEnv+"="+p.protocol, collectorAddressEnv+"="+p.address,
+		collectorBehaviorEnv+"="+behavior)
 	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.StdoutPipe()

@@ -55,21 +55,31 @@ func (f spanCounts) sub(earlier spanCounts) spanCounts {
 func TestCollectorFaults(t *testing.T) {
 	t.Parallel()
 	collectors := map[string]*collectorProcess{}
-	images, telemetry := map[string]fake.Image{"otlp-tls": forwardingImage(portalloc.Address(t)), "als": forwardingImage(portalloc.Address(t))}, ""
+	images, telemetry := map[string]fake.Image{
+		"otlp-tls": forwardingImage(portalloc.Address(t)), "als": forwardingImage(portalloc.Address(t)),
+	}, ""
 	protocols := []string{"zipkin", "grpc", "http"}
 	for i, kind := range protocols {
 		p := &collectorProcess{protocol: kind, address: portalloc.Address(t), spans: map[string]bool{}}
 		collectors[kind] = p
-		images[map[string]string{"zipkin": "zipkin", "grpc": "otlp-grpc", "http": "otlp-http"}[kind]] = forwardingImage(p.address)
+		images[map[string]string{
+			"zipkin": "zipkin", "grpc": "otlp-grpc", "http": "otlp-http",
+		}[kind]] = forwardingImage(p.address)
 		name := "app-" + kind
-		telemetry += replaceAll(serviceTemplate, "NAME", name, "ADDRESS", fmt.Sprint("10.96.8.", i+1), "POD", fmt.Sprint("10.244.8.", i+1)) + tracingTelemetry(name, kind)
+		telemetry += replaceAll(serviceTemplate, "NAME", name, "ADDRESS", fmt.Sprint("10.96.8.", i+1), "POD",
+			fmt.Sprint("10.244.8.", i+1)) + tracingTelemetry(name, kind)
 		images[name] = func(_ *fake.Pod, l net.Listener) {
-			_ = http.Serve(l, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) //nolint:gosec // of this test
+			_ = http.Serve(l,
+				http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) //nolint:gosec // of this test
 		}
 	}
-	m := fake.Start(t, fake.Options{Manifests: collectorManifests + telemetry, MeshConfig: longTimeoutProviders, Images: images})
+	m := fake.Start(t, fake.Options{
+		Manifests: collectorManifests + telemetry, MeshConfig: longTimeoutProviders, Images: images,
+	})
 	// Those that never answer come last: what waits for them would be counted with what others do.
-	for _, fault := range []func(*testing.T, *fake.Mesh, *collectorProcess, func(int)){testCollectorKilled, testCollectorBusy, testCollectorSlow, testCollectorUnresponsive} {
+	for _, fault := range []func(*testing.T, *fake.Mesh, *collectorProcess, func(int)){
+		testCollectorKilled, testCollectorBusy, testCollectorSlow, testCollectorUnresponsive,
+	} {
 		for i, kind := range protocols {
 			client := m.Client("sleep").HTTPClient(fmt.Sprintf("10.96.8.%d:80", i+1), false)
 			fault(t, m, collectors[kind], func(n int) {
@@ -100,7 +110,9 @@ func testCollectorKilled(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRe
 	sendRequests(50)
 	p.start(t, behaviorAccept)
 	sendRequests(50)
-	fake.Eventually(t, p.protocol+": all spans arrive", func() error { return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 300}) })
+	fake.Eventually(t, p.protocol+": all spans arrive", func() error {
+		return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 300})
+	})
 	p.kill() // all that it has told is read then
 	if err := checkEqual(p.spanCount(), 300); err != nil {
 		t.Errorf("%s: %v", p.protocol, err)
@@ -114,7 +126,9 @@ func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 		p.start(t, behavior)
 		sendRequests(30)
 		if p.protocol == "zipkin" || p.protocol == "grpc" && behavior == behaviorExhausted { // 500, and RESOURCE_EXHAUSTED without RetryInfo
-			fake.Eventually(t, p.protocol+": a collector that "+behavior, func() error { return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{failed: 30}) })
+			fake.Eventually(t, p.protocol+": a collector that "+behavior, func() error {
+				return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{failed: 30})
+			})
 			p.kill()
 			continue
 		}
@@ -126,7 +140,9 @@ func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 		})
 		p.kill()
 		p.start(t, behaviorAccept)
-		fake.Eventually(t, p.protocol+": after a collector that "+behavior, func() error { return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 30}) })
+		fake.Eventually(t, p.protocol+": after a collector that "+behavior, func() error {
+			return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 30})
+		})
 		p.kill()
 		if err := checkEqual(p.spanCount()-received, 30); err != nil {
 			t.Errorf("%s: %v", p.protocol, err)
@@ -139,7 +155,9 @@ func testCollectorSlow(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 	before, received := readSpanCounts(t, m), p.spanCount()
 	p.start(t, behaviorSlow)
 	sendRequests(900)
-	fake.Eventually(t, p.protocol+": a collector that "+behaviorSlow, func() error { return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 900}) })
+	fake.Eventually(t, p.protocol+": a collector that "+behaviorSlow, func() error {
+		return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 900})
+	})
 	p.kill()
 	if err := checkEqual(p.spanCount()-received, 900); err != nil {
 		t.Error(err)
@@ -152,7 +170,9 @@ func testCollectorUnresponsive(t *testing.T, m *fake.Mesh, p *collectorProcess, 
 	p.start(t, behaviorUnresponsive)
 	const n = 2000
 	sendRequests(n)
-	fake.Eventually(t, p.protocol+": a collector that "+behaviorUnresponsive, func() error { return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{dropped: n - 1024}) })
+	fake.Eventually(t, p.protocol+": a collector that "+behaviorUnresponsive, func() error {
+		return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{dropped: n - 1024})
+	})
 }
 
 func checkEqual[T comparable](got, want T) error {

@@ -55,7 +55,8 @@ spec:
 				}
 			}
 			for _, e := range msg.GetTcpLogs().GetLogEntry() {
-				if p := e.GetConnectionProperties(); msg.GetIdentifier().GetLogName() == "tcp-lines" && p.GetReceivedBytes() == 10 && p.GetSentBytes() == 18 {
+				if p := e.GetConnectionProperties(); msg.GetIdentifier().GetLogName() == "tcp-lines" &&
+					p.GetReceivedBytes() == 10 && p.GetSentBytes() == 18 {
 					tcp = true
 				}
 			}
@@ -65,7 +66,8 @@ spec:
 		}
 		return nil
 	})
-	if r := entry.GetRequest(); r.GetPath() != "/logged" || r.GetRequestHeaders()["x-user"] != "alice" || entry.GetResponse().GetResponseCode().GetValue() != 200 {
+	if r := entry.GetRequest(); r.GetPath() != "/logged" || r.GetRequestHeaders()["x-user"] != "alice" ||
+		entry.GetResponse().GetResponseCode().GetValue() != 200 {
 		t.Errorf("HTTP: %v", entry)
 	}
 	if got := entry.GetCommonProperties().GetUpstreamCluster(); !strings.HasPrefix(got, "inbound-vip|80|http|echo-v1") {

@@ -44,11 +44,20 @@ type configMap = map[string]any
 // startCollector starts the receivers on free ports.
 func startCollector(t *testing.T) *collector {
 	t.Helper()
-	c := &collector{zipkin: portalloc.Address(t), otlpGRPC: portalloc.Address(t), otlpHTTP: portalloc.Address(t), otlpTLS: portalloc.Address(t)}
+	c := &collector{
+		zipkin: portalloc.Address(t), otlpGRPC: portalloc.Address(t), otlpHTTP: portalloc.Address(t),
+		otlpTLS: portalloc.Address(t),
+	}
 	cert, key := newServerCertificate()
 	c.runReceiver(t, zipkinreceiver.NewFactory(), configMap{"endpoint": c.zipkin})
-	c.runReceiver(t, otlpreceiver.NewFactory(), configMap{"protocols": configMap{"grpc": configMap{"endpoint": c.otlpGRPC}, "http": configMap{"endpoint": c.otlpHTTP}}})
-	c.runReceiver(t, otlpreceiver.NewFactory(), configMap{"protocols": configMap{"http": configMap{"endpoint": c.otlpTLS, "tls": configMap{"cert_pem": cert, "key_pem": key}}}})
+	c.runReceiver(t, otlpreceiver.NewFactory(), configMap{
+		"protocols": configMap{"grpc": configMap{"endpoint": c.otlpGRPC}, "http": configMap{"endpoint": c.otlpHTTP}},
+	})
+	c.runReceiver(t, otlpreceiver.NewFactory(), configMap{
+		"protocols": configMap{
+			"http": configMap{"endpoint": c.otlpTLS, "tls": configMap{"cert_pem": cert, "key_pem": key}},
+		},
+	})
 	return c
 }
 
@@ -68,12 +77,17 @@ func (c *collector) runReceiver(t *testing.T, f receiver.Factory, config configM
 }
 
 // startReceiver starts a receiver of the OpenTelemetry collector, which hands on what comes.
-func startReceiver(f receiver.Factory, config configMap, spans consumer.Traces, logs consumer.Logs) (parts []component.Component, err error) {
+func startReceiver(
+	f receiver.Factory, config configMap, spans consumer.Traces, logs consumer.Logs,
+) (parts []component.Component, err error) {
 	cfg := f.CreateDefaultConfig()
 	if err := confmap.NewFromStringMap(config).Unmarshal(cfg); err != nil {
 		return nil, err
 	}
-	set := receiver.Settings{ID: component.NewID(f.Type()), TelemetrySettings: componenttest.NewNopTelemetrySettings(), BuildInfo: component.NewDefaultBuildInfo()}
+	set := receiver.Settings{
+		ID: component.NewID(f.Type()), TelemetrySettings: componenttest.NewNopTelemetrySettings(),
+		BuildInfo: component.NewDefaultBuildInfo(),
+	}
 	traces, err := f.CreateTraces(context.Background(), set, cfg, spans)
 	if err != nil {
 		return nil, err
@@ -224,6 +238,8 @@ func (s *accessLogService) allMessages() []*alsv3.StreamAccessLogsMessage {
 }
 
 func newServerCertificate() (cert, key string) {
-	c := testpki.SelfSigned(x509.Certificate{Subject: pkix.Name{CommonName: "otel"}, DNSNames: []string{"otel.obs.svc.cluster.local"}})
+	c := testpki.SelfSigned(x509.Certificate{
+		Subject: pkix.Name{CommonName: "otel"}, DNSNames: []string{"otel.obs.svc.cluster.local"},
+	})
 	return string(c.PEM()), string(c.KeyPEM())
 }

@@ -61,12 +61,15 @@ spec:
 func TestCollectorRestartLosesNothing(t *testing.T) {
 	t.Parallel()
 	byGRPC, byHTTP := portalloc.Address(t), portalloc.Address(t)
-	m, _, _ := startMesh(t, logsOverGRPC+logsOverHTTP+tracingTelemetry("echo-v1", "otel-grpc")+tracingTelemetry("echo-v2", "otel-http"), map[string]fake.Image{
+	m, _, _ := startMesh(t, logsOverGRPC+logsOverHTTP+tracingTelemetry("echo-v1", "otel-grpc")+
+		tracingTelemetry("echo-v2", "otel-http"), map[string]fake.Image{
 		"otlp-grpc": forwardingImage(byGRPC), "otlp-http": forwardingImage(byHTTP),
 	})
 	c := &collector{}
 	start := func() (stop func()) {
-		config := configMap{"protocols": configMap{"grpc": configMap{"endpoint": byGRPC}, "http": configMap{"endpoint": byHTTP}}}
+		config := configMap{
+			"protocols": configMap{"grpc": configMap{"endpoint": byGRPC}, "http": configMap{"endpoint": byHTTP}},
+		}
 		parts, err := startReceiver(otlpreceiver.NewFactory(), config, &c.spans, &c.logs)
 		testutil.NoError(t, err)
 		return func() {
@@ -110,7 +113,9 @@ func TestCollectorRestartLosesNothing(t *testing.T) {
 	}
 	var metrics strings.Builder
 	testutil.NoError(t, m.Server.Registry().WriteProxy(&metrics))
-	for _, name := range []string{"access_log_entries_failed", "access_log_entries_dropped", "spans_failed", "spans_dropped"} {
+	for _, name := range []string{
+		"access_log_entries_failed", "access_log_entries_dropped", "spans_failed", "spans_dropped",
+	} {
 		if !strings.Contains(metrics.String(), "waypoint_"+name+"_total 0\n") {
 			t.Errorf("%s is not 0 in\n%s", name, metrics.String())
 		}

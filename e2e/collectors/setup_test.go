@@ -124,15 +124,20 @@ extensionProviders:
 `
 
 // mesh is a mesh with collectors. telemetry is a list of Telemetry resources.
-func startMesh(t *testing.T, telemetry string, images map[string]fake.Image) (*fake.Mesh, *collector, *accessLogService) {
+func startMesh(
+	t *testing.T, telemetry string, images map[string]fake.Image,
+) (*fake.Mesh, *collector, *accessLogService) {
 	t.Helper()
 	c, als := startCollector(t), startLogService(t)
-	all := map[string]fake.Image{"zipkin": forwardingImage(c.zipkin), "otlp-grpc": forwardingImage(c.otlpGRPC), "otlp-http": forwardingImage(c.otlpHTTP),
-		"otlp-tls": forwardingImage(c.otlpTLS), "als": forwardingImage(als.addr)}
+	all := map[string]fake.Image{"zipkin": forwardingImage(c.zipkin), "otlp-grpc": forwardingImage(c.otlpGRPC),
+		"otlp-http": forwardingImage(c.otlpHTTP),
+		"otlp-tls":  forwardingImage(c.otlpTLS), "als": forwardingImage(als.addr)}
 	for name, image := range images {
 		all[name] = image
 	}
-	return fake.Start(t, fake.Options{Manifests: collectorManifests + telemetry, MeshConfig: extensionProviders, Images: all}), c, als
+	return fake.Start(t, fake.Options{
+		Manifests: collectorManifests + telemetry, MeshConfig: extensionProviders, Images: all,
+	}), c, als
 }
 
 // tracing is a Telemetry resource that traces all requests to a service of the namespace default.

@@ -71,7 +71,8 @@ func TestTelemetryTracingSettings(t *testing.T) {
 		{"tags", allCustomTags},
 	} {
 		name, ip := s[0], string(rune('1'+i))
-		telemetry += replaceAll(serviceTemplate, "NAME", name, "ADDRESS", "10.96.8."+ip, "POD", "10.244.8."+ip) + replaceAll(serviceTelemetryTemplate, "NAME", name) + s[1]
+		telemetry += replaceAll(serviceTemplate, "NAME", name, "ADDRESS", "10.96.8."+ip, "POD", "10.244.8."+ip) +
+			replaceAll(serviceTelemetryTemplate, "NAME", name) + s[1]
 		images[name] = fake.BuiltinImages["echo"]
 		authority[name] = "10.96.8." + ip + ":80"
 	}
@@ -97,7 +98,8 @@ func TestTelemetryTracingSettings(t *testing.T) {
 	w3c, b3 := []string{"traceparent", "00-TRACE-" + caller + "-01"}, []string{"b3", "TRACE-" + caller}
 
 	header, silent := sendRequest("silent", w3c...)
-	if got := header.Get("Saw-Traceparent"); got != "00-"+hex.EncodeToString(silent[:])+"-"+caller+"-01" || header.Get("Saw-X-B3-Traceid") != "" {
+	if got := header.Get("Saw-Traceparent"); got != "00-"+hex.EncodeToString(silent[:])+"-"+caller+"-01" ||
+		header.Get("Saw-X-B3-Traceid") != "" {
 		t.Errorf("without tracing the backend gets %q, %q", got, header)
 	}
 	_, never := sendRequest("never", b3...)
@@ -117,9 +119,12 @@ func TestTelemetryTracingSettings(t *testing.T) {
 	_, id := sendRequest("tags", append(w3c, "X-User", "alice", "X-Role", "guest")...)
 	span := c.waitForTrace(t, id, 1)[0]
 	for tag, want := range map[string]string{
-		"literal": "blue", "header": "alice", "header.none": "nobody", "environment": "fallback", "formatter": "GET 200 sleep",
-		"istio.authorization.dry_run.deny_policy.name": "ns[default]-policy[no-guests]-rule[0]", "istio.authorization.dry_run.deny_policy.result": "denied",
-		"istio.authorization.dry_run.allow_policy.name": "ns[default]-policy[friends]-rule[0]", "istio.authorization.dry_run.allow_policy.result": "allowed",
+		"literal": "blue", "header": "alice", "header.none": "nobody", "environment": "fallback",
+		"formatter": "GET 200 sleep",
+		"istio.authorization.dry_run.deny_policy.name":    "ns[default]-policy[no-guests]-rule[0]",
+		"istio.authorization.dry_run.deny_policy.result":  "denied",
+		"istio.authorization.dry_run.allow_policy.name":   "ns[default]-policy[friends]-rule[0]",
+		"istio.authorization.dry_run.allow_policy.result": "allowed",
 		"istio.mesh_id": "cluster.local", "istio.source_workload": "sleep", "istio.destination_workload": "tags",
 	} {
 		if got := span.attribute(tag); got != want {

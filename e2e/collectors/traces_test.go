@@ -61,9 +61,11 @@ type instrumentedApp struct {
 
 func newOpenTelemetryApp(t *testing.T, c *collector) instrumentedApp {
 	provider := func(name string) *sdktrace.TracerProvider {
-		exporter, err := otlptracegrpc.New(t.Context(), otlptracegrpc.WithEndpoint(c.otlpGRPC), otlptracegrpc.WithInsecure())
+		exporter, err := otlptracegrpc.New(t.Context(), otlptracegrpc.WithEndpoint(c.otlpGRPC),
+			otlptracegrpc.WithInsecure())
 		testutil.NoError(t, err)
-		return sdktrace.NewTracerProvider(sdktrace.WithSyncer(exporter), sdktrace.WithResource(resource.NewSchemaless(attribute.String("service.name", name))))
+		return sdktrace.NewTracerProvider(sdktrace.WithSyncer(exporter),
+			sdktrace.WithResource(resource.NewSchemaless(attribute.String("service.name", name))))
 	}
 	client, backend := provider("client"), provider("backend")
 	w3c := otelhttp.WithPropagators(propagation.TraceContext{})
@@ -87,7 +89,8 @@ func newZipkinApp(t *testing.T, c *collector) instrumentedApp {
 		t.Cleanup(func() { _ = reporter.Close() }) // what it still has is nobody's any more
 		endpoint, err := zipkingo.NewEndpoint(name, "")
 		testutil.NoError(t, err)
-		tr, err := zipkingo.NewTracer(reporter, zipkingo.WithLocalEndpoint(endpoint), zipkingo.WithTraceID128Bit(true), zipkingo.WithSharedSpans(false))
+		tr, err := zipkingo.NewTracer(reporter, zipkingo.WithLocalEndpoint(endpoint), zipkingo.WithTraceID128Bit(true),
+			zipkingo.WithSharedSpans(false))
 		testutil.NoError(t, err)
 		return tr
 	}
@@ -120,16 +123,18 @@ func TestSpansFormOneTrace(t *testing.T) {
 	kinds := []string{"zipkin", "otel-grpc", "otel-http", "otel-tls"}
 	for i, provider := range kinds {
 		name := "app-" + provider
-		telemetry += replaceAll(serviceTemplate, "NAME", name, "ADDRESS", fmt.Sprint("10.96.8.", i+1), "POD", fmt.Sprint("10.244.8.", i+1)) + tracingTelemetry(name, provider)
+		telemetry += replaceAll(serviceTemplate, "NAME", name, "ADDRESS", fmt.Sprint("10.96.8.", i+1), "POD",
+			fmt.Sprint("10.244.8.", i+1)) + tracingTelemetry(name, provider)
 		images[name] = func(_ *fake.Pod, l net.Listener) {
-			_ = http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // of this test
-				h, ok := handlers.Load(name)
-				if !ok {
-					t.Errorf("%s is asked too early", name)
-					return
-				}
-				h.(http.Handler).ServeHTTP(w, r)
-			}))
+			_ = http.Serve(l,
+				http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // of this test
+					h, ok := handlers.Load(name)
+					if !ok {
+						t.Errorf("%s is asked too early", name)
+						return
+					}
+					h.(http.Handler).ServeHTTP(w, r)
+				}))
 		}
 	}
 	m, c, _ := startMesh(t, telemetry, images)
@@ -160,7 +165,9 @@ func TestSpansFormOneTrace(t *testing.T) {
 }
 
 // join makes a request within a trace and checks the five spans: the test's, the client's, the waypoint's, the backend's.
-func checkTrace(t *testing.T, m *fake.Mesh, c *collector, app instrumentedApp, authority, name, path string, status int) {
+func checkTrace(
+	t *testing.T, m *fake.Mesh, c *collector, app instrumentedApp, authority, name, path string, status int,
+) {
 	t.Helper()
 	ctx, id, end := app.startTrace()
 	client := m.Client("sleep").HTTPClient(authority, false)
@@ -187,11 +194,13 @@ func checkTrace(t *testing.T, m *fake.Mesh, c *collector, app instrumentedApp, a
 		t.Fatalf("spans of %v", by)
 	}
 	if waypoint.ParentSpanID() != outside.SpanID() || inside.ParentSpanID() != waypoint.SpanID() {
-		t.Errorf("the trace does not join: client %s, waypoint %s of %s, backend of %s", outside.SpanID(), waypoint.SpanID(),
+		t.Errorf("the trace does not join: client %s, waypoint %s of %s, backend of %s", outside.SpanID(),
+			waypoint.SpanID(),
 			waypoint.ParentSpanID(), inside.ParentSpanID())
 	}
 	for tag, want := range map[string]string{
-		"zone": "blue", "user": "alice", "component": "proxy", "http.method": "GET", "http.url": "http://" + name + path, "response_size": "5",
+		"zone": "blue", "user": "alice", "component": "proxy", "http.method": "GET",
+		"http.url": "http://" + name + path, "response_size": "5",
 		"istio.source_workload": "sleep", "istio.source_namespace": "default", "istio.destination_workload": name,
 		"upstream_cluster.name": "inbound-vip|80|http|" + name + ".default.svc.cluster.local;",
 	} {
@@ -206,7 +215,8 @@ func checkTrace(t *testing.T, m *fake.Mesh, c *collector, app instrumentedApp, a
 		t.Errorf("%s: status %v", path, waypoint.Status().Code())
 	}
 	if waypoint.StartTimestamp() < outside.StartTimestamp() || waypoint.EndTimestamp() <= waypoint.StartTimestamp() {
-		t.Errorf("from %v to %v, but the client began at %v", waypoint.StartTimestamp(), waypoint.EndTimestamp(), outside.StartTimestamp())
+		t.Errorf("from %v to %v, but the client began at %v", waypoint.StartTimestamp(), waypoint.EndTimestamp(),
+			outside.StartTimestamp())
 	}
 }
 

@@ -42,7 +42,8 @@ func TestZipkinServer(t *testing.T) {
 		}
 		_, _ = io.WriteString(w, "hello") // the client may have gone
 	}))
-	m, _, _ := startMesh(t, replaceAll(serviceTemplate, "NAME", "shop", "ADDRESS", "10.96.8.1", "POD", "10.244.8.1")+tracingTelemetry("shop", "zipkin"), map[string]fake.Image{
+	m, _, _ := startMesh(t, replaceAll(serviceTemplate, "NAME", "shop", "ADDRESS", "10.96.8.1", "POD", "10.244.8.1")+
+		tracingTelemetry("shop", "zipkin"), map[string]fake.Image{
 		"zipkin": forwardingImage(addr),
 		"shop":   func(_ *fake.Pod, l net.Listener) { _ = http.Serve(l, handler) }, //nolint:gosec // of this test
 	})
@@ -88,13 +89,16 @@ func TestZipkinServer(t *testing.T) {
 			return nil
 		})
 		outside, waypoint, inside := by["client CLIENT"], by["waypoint.default SERVER"], by["backend SERVER"]
-		if outside.ID == "" || waypoint.ParentID != outside.ID || inside.ParentID != waypoint.ID || inside.ID == waypoint.ID {
+		if outside.ID == "" || waypoint.ParentID != outside.ID || inside.ParentID != waypoint.ID ||
+			inside.ID == waypoint.ID {
 			t.Errorf("%s: the trace does not join: %+v", path, by)
 		}
 		if want := "shop.default.svc.cluster.local:80/*"; waypoint.Name != want || waypoint.Duration <= 0 {
-			t.Errorf("%s: the waypoint's span is %q, want %q, and took %d µs", path, waypoint.Name, want, waypoint.Duration)
+			t.Errorf("%s: the waypoint's span is %q, want %q, and took %d µs", path, waypoint.Name, want,
+				waypoint.Duration)
 		}
-		if got := waypoint.Tags["http.status_code"]; got != fmt.Sprint(status) || (waypoint.Tags["error"] != "") != (status >= 500) {
+		if got := waypoint.Tags["http.status_code"]; got != fmt.Sprint(status) ||
+			(waypoint.Tags["error"] != "") != (status >= 500) {
 			t.Errorf("%s: tags %v", path, waypoint.Tags)
 		}
 	}
@@ -109,7 +113,8 @@ func TestZipkinServer(t *testing.T) {
 		t.Errorf("spans of the waypoint %q, want %q", names, want)
 	}
 	var failed [][]zipkinAPISpan
-	testutil.NoError(t, get("/api/v2/traces?serviceName=waypoint.default&annotationQuery="+url.QueryEscape("error and istio.destination_workload=shop"), &failed))
+	testutil.NoError(t, get("/api/v2/traces?serviceName=waypoint.default&annotationQuery="+
+		url.QueryEscape("error and istio.destination_workload=shop"), &failed))
 	if len(failed) != 1 {
 		t.Errorf("%d traces of failed requests to shop, want 1", len(failed))
 	}

@@ -99,7 +99,9 @@ func TestHTTPPolicyFaultsAreFound(t *testing.T) {
 			t.Parallel()
 			faulty := strings.Replace(intendedConfig, fault.old, fault.new, 1)
 			lab := sidebyside.Start(t, sidebyside.Options{
-				Port: testmesh.HTTP, Edit: func(_ *sidebyside.Side, r *testmesh.Resources) { installHTTPPolicies(t, r, faulty) }, Serve: serveOK,
+				Port: testmesh.HTTP, Edit: func(_ *sidebyside.Side, r *testmesh.Resources) {
+					installHTTPPolicies(t, r, faulty)
+				}, Serve: serveOK,
 			})
 			ca := writeCAFiles(t, lab.CA)
 			lab.EachParallel(func(s *sidebyside.Side) {
@@ -154,7 +156,8 @@ spec:
 						text, err := json.Marshal(r.Endpoints)
 						testutil.NoError(t, err)
 						r.Endpoints = nil // or it would keep what the new text has not
-						testutil.NoError(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), s.Network+".2", s.Network+".9")), &r.Endpoints))
+						testutil.NoError(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), s.Network+".2",
+							s.Network+".9")), &r.Endpoints))
 					}
 				},
 				Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) { _, _ = io.Copy(io.Discard, c) }, // it says nothing, and ends with its client
@@ -181,13 +184,15 @@ func writeCAFiles(t *testing.T, ca *testmesh.CA) (dir string) {
 	dir = t.TempDir()
 	key, err := ca.KeyPEM()
 	testutil.NoError(t, err)
-	testutil.NoError(t, errors.Join(os.WriteFile(dir+"/cert.pem", ca.RootPEM, 0o600), os.WriteFile(dir+"/key.pem", key, 0o600)))
+	testutil.NoError(t,
+		errors.Join(os.WriteFile(dir+"/cert.pem", ca.RootPEM, 0o600), os.WriteFile(dir+"/key.pem", key, 0o600)))
 	return dir
 }
 
 // conformance runs the command, with the configuration in a folder.
 func runConformance(t *testing.T, configDir, ca string, s *sidebyside.Side) (out []byte, code int) {
-	out, err := exec.CommandContext(t.Context(), sidebyside.WaypointBinary(t), "conformance", "-f", configDir, "--waypoint", s.HBONEAddress(), //nolint:gosec // ours
+	out, err := exec.CommandContext(t.Context(), sidebyside.WaypointBinary(t), "conformance", "-f", configDir,
+		"--waypoint", s.HBONEAddress(), //nolint:gosec // ours
 		"--ca-cert", ca+"/cert.pem", "--ca-key", ca+"/key.pem", "--send-all", "--rate", "1000").CombinedOutput()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 		return out, exit.ExitCode()
@@ -224,15 +229,20 @@ func filtersAsJSON[F proto.Message](t *testing.T, filters []F) (all []any) {
 // enforce puts the filters in place that istiod would make of policies.
 func installHTTPPolicies(t *testing.T, r *testmesh.Resources, text string) {
 	hcm := sidebyside.ConnectionManager(r)
-	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(jsonObject)["name"] == "envoy.filters.http.rbac" })
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
+		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
+	})
 	hcm["http_filters"] = append(filtersAsJSON(t, compilePolicies(t, text, false).HTTPFilters()), filters...)
 }
 
 // enforceTCP is enforce for a port without HTTP.
 func installTCPPolicies(t *testing.T, r *testmesh.Resources, text string) {
 	r.EachObject(func(o map[string]any) {
-		if filters, ok := o["filters"].([]any); ok && o["name"] == "inbound-vip|8080|tcp|helloworld.default.svc.cluster.local" {
-			filters = slices.DeleteFunc(filters, func(f any) bool { return f.(jsonObject)["name"] == "envoy.filters.network.rbac" })
+		if filters, ok := o["filters"].([]any); ok &&
+			o["name"] == "inbound-vip|8080|tcp|helloworld.default.svc.cluster.local" {
+			filters = slices.DeleteFunc(filters, func(f any) bool {
+				return f.(jsonObject)["name"] == "envoy.filters.network.rbac"
+			})
 			o["filters"] = append(filtersAsJSON(t, compilePolicies(t, text, true).NetworkFilters()), filters...)
 		}
 	})

@@ -53,7 +53,8 @@ func (w *observedMesh) checkAttribution(t *testing.T, r *failureRow, live <-chan
 			t.Fatalf("no live request to %s with cause %q; the last one was %+v", r.service, r.cause, got)
 		}
 	}
-	if got.Backend != host(r.backend) || got.RewrittenPath != r.rewrittenPath || r.application != "" && got.RespondedBy != "application" {
+	if got.Backend != host(r.backend) || got.RewrittenPath != r.rewrittenPath ||
+		r.application != "" && got.RespondedBy != "application" {
 		t.Errorf("unexpected live request: %+v", got)
 	}
 	fake.Eventually(t, "the route's counts", func() error {

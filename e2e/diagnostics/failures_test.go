@@ -56,7 +56,8 @@ func TestFailureReportsAgree(t *testing.T) {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
 			f, log := readTable(t, path), &logRecorder{}
 			m := fake.Start(t, fake.Options{
-				MeshConfig: f.meshConfig, Manifests: manifests.Replace(f.manifests), DNSRecords: f.dnsNames, Images: misbehavingImages,
+				MeshConfig: f.meshConfig, Manifests: manifests.Replace(f.manifests), DNSRecords: f.dnsNames,
+				Images:     misbehavingImages,
 				LogHandler: slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelInfo}),
 			})
 			w := &observedMesh{m, log, startAdmin(t, m.Server)}
@@ -111,10 +112,13 @@ func (w *observedMesh) checkReports(r *failureRow) error {
 		})
 	case r.application != "":
 		logged, series = `application responded.* status=`+r.application+" ", "istio_requests_total{"
-		shown = slices.ContainsFunc(top.ApplicationResponses, func(c diagnosis.FailureCount) bool { return matchesRow(c.Reason, c.Hint) })
+		shown = slices.ContainsFunc(top.ApplicationResponses, func(c diagnosis.FailureCount) bool {
+			return matchesRow(c.Reason, c.Hint)
+		})
 		// Istio's metric has no response flag for a status that the application sent.
 		metrics = strings.Join(slices.DeleteFunc(strings.SplitAfter(metrics, "\n"), func(line string) bool {
-			return !strings.Contains(line, `response_code="`+r.application+`"`) || !strings.Contains(line, `response_flags="-"`)
+			return !strings.Contains(line, `response_code="`+r.application+`"`) ||
+				!strings.Contains(line, `response_flags="-"`)
 		}), "")
 	default:
 		logged, series = "problem="+r.problem+" ", `waypoint_problems{problem="`+r.problem+`"}`
@@ -129,7 +133,8 @@ func (w *observedMesh) checkReports(r *failureRow) error {
 		return fmt.Errorf("the log has no %s with reason %q and %q:\n%s", logged, r.reason, r.hint, w.log)
 	}
 	if !shown {
-		return fmt.Errorf("/top does not say so: failures %+v, policies %+v, problems %+v", top.Failures, top.Policies, top.Problems)
+		return fmt.Errorf("/top does not say so: failures %+v, policies %+v, problems %+v", top.Failures,
+			top.Policies, top.Problems)
 	}
 	if !hasNonzeroSeries(metrics, series) {
 		return fmt.Errorf("%s is not above 0", series)
@@ -140,7 +145,8 @@ func (w *observedMesh) checkReports(r *failureRow) error {
 // counted tells whether a series that begins so has a value above 0.
 func hasNonzeroSeries(metrics, series string) bool {
 	for line := range strings.Lines(metrics) {
-		if strings.HasPrefix(line, series) && !strings.HasSuffix(line, " 0\n") && !strings.Contains(line, `result="allowed"`) {
+		if strings.HasPrefix(line, series) && !strings.HasSuffix(line, " 0\n") &&
+			!strings.Contains(line, `result="allowed"`) {
 			return true
 		}
 	}
@@ -162,7 +168,10 @@ func startAdmin(t *testing.T, s *waypoint.Server) *admin.Server {
 	t.Helper()
 	const any = "127.0.0.1:0"
 	a := admin.New(admin.Sources{Proxy: s, Version: "0.0.0", LogLevel: new(slog.LevelVar)},
-		admin.Options{AdminAddr: any, StatusAddr: any, HealthAddr: any, PrometheusAddr: any, Logger: slog.New(slog.DiscardHandler)})
+		admin.Options{
+			AdminAddr: any, StatusAddr: any, HealthAddr: any, PrometheusAddr: any,
+			Logger: slog.New(slog.DiscardHandler),
+		})
 	testutil.NoError(t, a.Listen())
 	go func() { _ = a.Run(t.Context()) }() // ends with the test
 	t.Cleanup(a.Close)

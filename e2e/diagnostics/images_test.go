@@ -23,21 +23,26 @@ var misbehavingImages = map[string]fake.Image{
 		serveTLS(s.TLS.Certificates[0])(p, l)
 	},
 	// The kernel takes its connections, and nobody reads them.
-	"hangs":         func(*fake.Pod, net.Listener) {},
-	"alert":         fixedReplyImage("\x15\x03\x01\x00\x02\x02\x46"), // what a server of TLS says to a request
-	"closes":        fixedReplyImage(""),
-	"garbage":       fixedReplyImage("this is no HTTP\r\n\r\n"),
-	"long":          fixedReplyImage("HTTP/1.1 200 OK\r\nx: " + strings.Repeat("y", 100<<10) + "\r\n\r\n"),
-	"old":           fixedReplyImage("HTTP/1.0 502 Bad Gateway\r\n\r\nit ends with the connection"),
-	"twice-chunked": fixedReplyImage("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n"),
-	"one-request":   closeOnSecondRequest,
-	"endless":       respondAndWait("HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n3\r\nhi\n\r\n"),
-	"cut":           fixedReplyImage("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\nhalf"),
+	"hangs":   func(*fake.Pod, net.Listener) {},
+	"alert":   fixedReplyImage("\x15\x03\x01\x00\x02\x02\x46"), // what a server of TLS says to a request
+	"closes":  fixedReplyImage(""),
+	"garbage": fixedReplyImage("this is no HTTP\r\n\r\n"),
+	"long":    fixedReplyImage("HTTP/1.1 200 OK\r\nx: " + strings.Repeat("y", 100<<10) + "\r\n\r\n"),
+	"old":     fixedReplyImage("HTTP/1.0 502 Bad Gateway\r\n\r\nit ends with the connection"),
+	"twice-chunked": fixedReplyImage(
+		"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n"),
+	"one-request": closeOnSecondRequest,
+	"endless": respondAndWait(
+		"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n3\r\nhi\n\r\n"),
+	"cut": fixedReplyImage("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\nhalf"),
 }
 
 func serveTLS(c tls.Certificate) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
-		_ = (&http.Server{Handler: http.NotFoundHandler()}).Serve(tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{c}, MinVersion: tls.VersionTLS12})) //nolint:gosec // until the listener is closed
+		_ = (&http.Server{Handler: http.NotFoundHandler()}).Serve(tls.NewListener(l,
+			&tls.Config{
+				Certificates: []tls.Certificate{c}, MinVersion: tls.VersionTLS12,
+			})) //nolint:gosec // until the listener is closed
 	}
 }
 

@@ -89,8 +89,10 @@ func readRow(t *testing.T, block string) (r failureRow) {
 		switch {
 		case set("ask", &request):
 			r.requests = append(r.requests, request)
-		case set("cause", &r.cause), set("policy", &r.policy), set("problem", &r.problem), set("reason", &r.reason), set("look at", &r.hint):
-		case set("application", &r.application), set("service", &r.service), set("backend", &r.backend), set("rewritten", &r.rewrittenPath):
+		case set("cause", &r.cause), set("policy", &r.policy), set("problem", &r.problem), set("reason", &r.reason),
+			set("look at", &r.hint):
+		case set("application", &r.application), set("service", &r.service), set("backend", &r.backend),
+			set("rewritten", &r.rewrittenPath):
 		case r.title == "":
 			r.title = strings.TrimSuffix(line, ".")
 		default:

@@ -41,29 +41,45 @@ func TestWaypointProblemsAreReported(t *testing.T) {
 		}
 	}
 	dial()
-	expectReport(w, failureRow{title: "clients do not trust the waypoint", problem: "clients_refused", reason: "clients reject the waypoint's certificate", hint: "the same root certificate"})
+	expectReport(w, failureRow{
+		title: "clients do not trust the waypoint", problem: "clients_refused",
+		reason: "clients reject the waypoint's certificate", hint: "the same root certificate",
+	})
 	cfg.VerifyConnection = nil // one that trusts everybody
 	dial()
-	expectReport(w, failureRow{title: "the waypoint does not trust its clients", problem: "clients_refused", reason: "the waypoint rejects the certificates of clients", hint: "the same root certificate"})
+	expectReport(w, failureRow{
+		title: "the waypoint does not trust its clients", problem: "clients_refused",
+		reason: "the waypoint rejects the certificates of clients", hint: "the same root certificate",
+	})
 
 	late := &logRecorder{}
 	s, err := waypoint.New(waypoint.Config{
-		Node: m.Server.Node(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: identity.NewStore(identity.StoreOptions{}),
-		Listen: func(netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }, Logger: slog.New(slog.NewTextHandler(late, nil)),
+		Node: m.Server.Node(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true},
+		Secrets: identity.NewStore(identity.StoreOptions{}),
+		Listen:  func(netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") },
+		Logger:  slog.New(slog.NewTextHandler(late, nil)),
 	})
 	testutil.NoError(t, err)
 	go func() { _ = s.Run(t.Context()) }() // ends with the test
-	expectReport(&observedMesh{m, late, startAdmin(t, s)}, failureRow{title: "no certificate yet", problem: "certificate", reason: "no workload certificate has been issued", hint: "Check the logs of istiod"})
+	expectReport(&observedMesh{m, late, startAdmin(t, s)}, failureRow{
+		title: "no certificate yet", problem: "certificate", reason: "no workload certificate has been issued",
+		hint: "Check the logs of istiod",
+	})
 
 	m.Istiod.Stop()
-	expectReport(w, failureRow{title: "istiod is away", problem: "istiod_away", reason: "istiod is unreachable", hint: "Check that istiod is running"})
+	expectReport(w, failureRow{
+		title: "istiod is away", problem: "istiod_away", reason: "istiod is unreachable",
+		hint: "Check that istiod is running",
+	})
 }
 
 // Forty services fail alike, again and again. A new cause has its line at once all the same.
 func TestNewCauseIsLoggedImmediately(t *testing.T) {
 	var manifests strings.Builder
 	for i := range 40 {
-		fmt.Fprintf(&manifests, "apiVersion: v1\nkind: Service\nmetadata: {name: s%d}\nspec: {clusterIP: 10.96.2.%d, selector: {app: nobody}, ports: [{name: http, port: 80}]}\n---\n", i, i+1)
+		fmt.Fprintf(&manifests,
+			"apiVersion: v1\nkind: Service\nmetadata: {name: s%d}\nspec: {clusterIP: 10.96.2.%d, selector: {app: "+
+				"nobody}, ports: [{name: http, port: 80}]}\n---\n", i, i+1)
 	}
 	log := &logRecorder{}
 	m := fake.Start(t, fake.Options{Manifests: manifests.String(), LogHandler: slog.NewTextHandler(log, nil)})

@@ -32,8 +32,10 @@ func TestConfigAcceptance(t *testing.T) {
 		return `{"uri_template": {"name": "t", "typed_config": {"@type": "type.googleapis.com/envoy.extensions.path.match.uri_template.v3.UriTemplateMatchConfig", "path_template": "` + text + `"}}}`
 	}
 	for permission, want := range map[string]rejectedBy{
-		regex(`a|b`): rejectedByNeither, regex(`(`): rejectedByBoth, regex(`\\x{ff}`): rejectedByNeither, regex(`\\x{100}`): rejectedByBoth, regex(`a**`): rejectedByBoth, regex(`(?=a)`): rejectedByBoth,
-		regex(`a{1001}`): rejectedByBoth, regex(`\\pN`): rejectedByNeither, regex(`\\C`): rejectedByAuthzOnly, regex(`a)|(b`): rejectedByBoth, regex(`\\Q\\x{100}\\E`): rejectedByNeither,
+		regex(`a|b`): rejectedByNeither, regex(`(`): rejectedByBoth, regex(`\\x{ff}`): rejectedByNeither,
+		regex(`\\x{100}`): rejectedByBoth, regex(`a**`): rejectedByBoth, regex(`(?=a)`): rejectedByBoth,
+		regex(`a{1001}`): rejectedByBoth, regex(`\\pN`): rejectedByNeither, regex(`\\C`): rejectedByAuthzOnly,
+		regex(`a)|(b`): rejectedByBoth, regex(`\\Q\\x{100}\\E`): rejectedByNeither,
 		header(`"string_match": {"safe_regex": {"regex": "a"}, "ignore_case": true}`): rejectedByBoth,
 		header(`"string_match": {"exact": "a", "ignore_case": true}`):                 rejectedByNeither,
 		header(`"string_match": {"prefix": ""}`):                                      rejectedByBoth,
@@ -48,14 +50,19 @@ func TestConfigAcceptance(t *testing.T) {
 		`{"destination_ip": {"address_prefix": "10.0.0.1", "prefix_len": 129}}`:       rejectedByBoth,
 		`{"destination_ip": {"address_prefix": "10.0.0.1", "prefix_len": 33}}`:        rejectedByNeither,
 		`{"any": false}`:   rejectedByBoth,
-		template("/a=b/*"): rejectedByNeither, template("/a*b"): rejectedByNeither, template("/{a=**}.html"): rejectedByNeither, template("/a b"): rejectedByBoth, template("/é"): rejectedByBoth,
-		template("a"): rejectedByBoth, template("/a//b"): rejectedByBoth, template("/{a=}"): rejectedByBoth, template("/{1a}"): rejectedByBoth, template("/**/*"): rejectedByBoth,
-		template("/{a}/{a}"): rejectedByBoth, template("/{a}/{b}/{c}/{d}/{e}/{f}"): rejectedByBoth, template("/{abcdefghijklmnopq}"): rejectedByBoth, template("/{*}"): rejectedByBoth,
-		template("/{a=/b}"): rejectedByBoth, template("/{a}.{b}"): rejectedByBoth, template("/*a/b"): rejectedByBoth, template("/a|b"): rejectedByBoth,
+		template("/a=b/*"): rejectedByNeither, template("/a*b"): rejectedByNeither,
+		template("/{a=**}.html"): rejectedByNeither, template("/a b"): rejectedByBoth, template("/é"): rejectedByBoth,
+		template("a"): rejectedByBoth, template("/a//b"): rejectedByBoth, template("/{a=}"): rejectedByBoth,
+		template("/{1a}"): rejectedByBoth, template("/**/*"): rejectedByBoth,
+		template("/{a}/{a}"): rejectedByBoth, template("/{a}/{b}/{c}/{d}/{e}/{f}"): rejectedByBoth,
+		template("/{abcdefghijklmnopq}"): rejectedByBoth, template("/{*}"): rejectedByBoth,
+		template("/{a=/b}"): rejectedByBoth, template("/{a}.{b}"): rejectedByBoth, template("/*a/b"): rejectedByBoth,
+		template("/a|b"):  rejectedByBoth,
 		template("/a{b}"): rejectedByAuthzOnly, template("/***"): rejectedByAuthzOnly,
 	} {
 		rules := &rbacv3.RBAC{}
-		if err := protojson.Unmarshal([]byte(`{"policies": {"p": {"principals": [{"any": true}], "permissions": [`+permission+`]}}}`), rules); err != nil {
+		if err := protojson.Unmarshal([]byte(`{"policies": {"p": {"principals": [{"any": true}], "permissions": [`+
+			permission+`]}}}`), rules); err != nil {
 			t.Fatalf("%s: %v", permission, err)
 		}
 		s := &pair.Set{Filters: []pair.Filter{{Rules: rules}}}

@@ -10,7 +10,9 @@ import (
 
 // compare holds authz's answer against Envoy's. Where they differ for deliberate reasons it returns those. An empty
 // difference means that all is well.
-func compareOutcomes(s *pair.Set, c *pair.CompiledSet, view *authz.Request, envoy pair.Outcome, explain bool) (exceptions oracle.Exception, difference string) {
+func compareOutcomes(
+	s *pair.Set, c *pair.CompiledSet, view *authz.Request, envoy pair.Outcome, explain bool,
+) (exceptions oracle.Exception, difference string) {
 	ours, err := c.Decide(view, explain)
 	if err != nil {
 		return 0, err.Error()

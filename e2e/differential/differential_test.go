@@ -27,7 +27,8 @@ func TestHTTPDecisionsMatchEnvoy(t *testing.T) {
 		if err := f.Shrink(ctx, e); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("%s\n%s\non %v: %q\n%s", f.Set.Origin, f.Description, f.Conn, f.Request.AppendWire(nil, ""), f.FormatFixture(e.Port(f.Conn.Listener)))
+		t.Errorf("%s\n%s\non %v: %q\n%s", f.Set.Origin, f.Description, f.Conn, f.Request.AppendWire(nil, ""),
+			f.FormatFixture(e.Port(f.Conn.Listener)))
 	}
 	if r.FailureCount > len(r.Failures) {
 		t.Errorf("%d pairs differ; of each set at most one is shown, and no more than %d", r.FailureCount, maxFailures)

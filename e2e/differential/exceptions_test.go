@@ -29,37 +29,55 @@ func TestDeliberateDifferences(t *testing.T) {
 		envoy, ours    bool // allowed
 		exception      oracle.Exception
 	}{
-		{"an ALLOW of one of two values", "base", rbacv3.RBAC_ALLOW, `{"header": {"name": "x-role", "string_match": {"exact": "admin"}}}`,
+		{"an ALLOW of one of two values", "base", rbacv3.RBAC_ALLOW,
+			`{"header": {"name": "x-role", "string_match": {"exact": "admin"}}}`,
 			twice("x-role", "guest", "admin"), true, false, oracle.RepeatedHeader},
-		{"a DENY of the list", "base", rbacv3.RBAC_DENY, `{"header": {"name": "x-role", "string_match": {"exact": "guest,admin"}}}`,
+		{"a DENY of the list", "base", rbacv3.RBAC_DENY,
+			`{"header": {"name": "x-role", "string_match": {"exact": "guest,admin"}}}`,
 			twice("x-role", "guest", "admin"), true, false, oracle.RepeatedHeader},
-		{"a DENY of everything but one value", "base", rbacv3.RBAC_DENY, `{"header": {"name": "x-role", "string_match": {"exact": "admin"}, "invert_match": true}}`,
+		{"a DENY of everything but one value", "base", rbacv3.RBAC_DENY,
+			`{"header": {"name": "x-role", "string_match": {"exact": "admin"}, "invert_match": true}}`,
 			twice("x-role", "guest", "admin"), true, false, oracle.RepeatedHeader},
-		{"a DENY of a value, of a header that Envoy keeps on one line", "base", rbacv3.RBAC_DENY, `{"header": {"name": "user-agent", "string_match": {"exact": "bot"}}}`,
+		{"a DENY of a value, of a header that Envoy keeps on one line", "base", rbacv3.RBAC_DENY,
+			`{"header": {"name": "user-agent", "string_match": {"exact": "bot"}}}`,
 			twice("user-agent", "bot", "curl"), true, false, oracle.RepeatedHeader},
-		{"an ALLOW of the list, of such a header", "base", rbacv3.RBAC_ALLOW, `{"header": {"name": "user-agent", "string_match": {"exact": "bot,curl"}}}`,
+		{"an ALLOW of the list, of such a header", "base", rbacv3.RBAC_ALLOW,
+			`{"header": {"name": "user-agent", "string_match": {"exact": "bot,curl"}}}`,
 			twice("user-agent", "bot", "curl"), true, false, oracle.RepeatedHeader},
-		{"a DENY of a host in capitals", "base", rbacv3.RBAC_DENY, `{"header": {"name": ":authority", "string_match": {"exact": "H"}}}`,
+		{"a DENY of a host in capitals", "base", rbacv3.RBAC_DENY,
+			`{"header": {"name": ":authority", "string_match": {"exact": "H"}}}`,
 			nil, true, false, oracle.HostCase},
-		{"an ALLOW of all hosts but one, in capitals", "base", rbacv3.RBAC_ALLOW, `{"not_id": {"header": {"name": ":authority", "string_match": {"exact": "H"}}}}`,
+		{"an ALLOW of all hosts but one, in capitals", "base", rbacv3.RBAC_ALLOW,
+			`{"not_id": {"header": {"name": ":authority", "string_match": {"exact": "H"}}}}`,
 			nil, true, false, oracle.HostCase},
-		{"a DENY of the peer that forwards for somebody", "base", rbacv3.RBAC_DENY, `{"remote_ip": {"address_prefix": "127.0.0.0", "prefix_len": 8}}`,
+		{"a DENY of the peer that forwards for somebody", "base", rbacv3.RBAC_DENY,
+			`{"remote_ip": {"address_prefix": "127.0.0.0", "prefix_len": 8}}`,
 			[]pair.HeaderLine{{Name: "x-forwarded-for", Value: "192.0.2.1"}}, true, false, oracle.ForwardedAddress},
-		{"a DENY by address, from nowhere", "pipe", rbacv3.RBAC_DENY, `{"direct_remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}`,
+		{"a DENY by address, from nowhere", "pipe", rbacv3.RBAC_DENY,
+			`{"direct_remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}`,
 			nil, true, false, oracle.UnknownAddress},
-		{"an ALLOW of all other addresses, from nowhere", "pipe", rbacv3.RBAC_ALLOW, `{"not_id": {"source_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}}`,
+		{"an ALLOW of all other addresses, from nowhere", "pipe", rbacv3.RBAC_ALLOW,
+			`{"not_id": {"source_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}}`,
 			nil, true, false, oracle.UnknownAddress},
-		{"a DENY of a range, and the address in IPv6 form", "base", rbacv3.RBAC_DENY, `{"remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}`,
+		{"a DENY of a range, and the address in IPv6 form", "base", rbacv3.RBAC_DENY,
+			`{"remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}`,
 			[]pair.HeaderLine{{Name: "x-forwarded-for", Value: "::ffff:10.0.0.1"}}, true, false, oracle.MappedAddress},
-		{"an ALLOW of all but that range", "base", rbacv3.RBAC_ALLOW, `{"not_id": {"remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}}`,
+		{"an ALLOW of all but that range", "base", rbacv3.RBAC_ALLOW,
+			`{"not_id": {"remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}}`,
 			[]pair.HeaderLine{{Name: "x-forwarded-for", Value: "::ffff:10.0.0.1"}}, true, false, oracle.MappedAddress},
-		{"a DENY of a range, and that address in filter state", "base", rbacv3.RBAC_DENY, `{"filter_state": {"key": "` + pair.AddressKey + `", "address_match": {"ranges": [{"address_prefix": "10.0.0.0", "prefix_len": 8}]}}}`,
+		{"a DENY of a range, and that address in filter state", "base", rbacv3.RBAC_DENY,
+			`{"filter_state": {"key": "` + pair.AddressKey +
+				`", "address_match": {"ranges": [{"address_prefix": "10.0.0.0", "prefix_len": 8}]}}}`,
 			nil, true, false, oracle.MappedAddress},
-		{"an ALLOW of all but that range, in filter state", "base", rbacv3.RBAC_ALLOW, `{"filter_state": {"key": "` + pair.AddressKey + `", "address_match": {"ranges": [{"address_prefix": "10.0.0.0", "prefix_len": 8}], "invert_match": true}}}`,
+		{"an ALLOW of all but that range, in filter state", "base", rbacv3.RBAC_ALLOW,
+			`{"filter_state": {"key": "` + pair.AddressKey +
+				`", "address_match": {"ranges": [{"address_prefix": "10.0.0.0", "prefix_len": 8}], "invert_match": true}}}`,
 			nil, true, false, oracle.MappedAddress},
-		{"an ALLOW of whoever is authenticated, and a client without a certificate", "tls", rbacv3.RBAC_ALLOW, `{"authenticated": {}}`,
+		{"an ALLOW of whoever is authenticated, and a client without a certificate", "tls", rbacv3.RBAC_ALLOW,
+			`{"authenticated": {}}`,
 			nil, true, false, oracle.NoCertificate},
-		{"an ALLOW of any name", "tls", rbacv3.RBAC_ALLOW, `{"authenticated": {"principal_name": {"safe_regex": {"regex": ".*"}}}}`,
+		{"an ALLOW of any name", "tls", rbacv3.RBAC_ALLOW,
+			`{"authenticated": {"principal_name": {"safe_regex": {"regex": ".*"}}}}`,
 			nil, true, false, oracle.NoCertificate},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -67,11 +85,19 @@ func TestDeliberateDifferences(t *testing.T) {
 			if err := protojson.Unmarshal([]byte(c.principal), principal); err != nil {
 				t.Fatal(err)
 			}
-			s := &pair.Set{Filters: []pair.Filter{{Rules: &rbacv3.RBAC{Action: c.action, Policies: map[string]*rbacv3.Policy{
-				"p": {Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: []*rbacv3.Principal{principal}},
-			}}}}}
+			s := &pair.Set{
+				Filters: []pair.Filter{{Rules: &rbacv3.RBAC{Action: c.action, Policies: map[string]*rbacv3.Policy{
+					"p": {
+						Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+						Principals:  []*rbacv3.Principal{principal},
+					},
+				}}}},
+			}
 			conn := plainConnTo(c.listener)
-			request := &pair.Request{HTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: c.lines, FilterStateAddress: "::ffff:10.0.0.1"}
+			request := &pair.Request{
+				HTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: c.lines,
+				FilterStateAddress: "::ffff:10.0.0.1",
+			}
 			envoy := envoyOutcome(t, s, conn, request)
 			view, _ := request.View(conn, 0)
 			compiled, err := s.Compile()
@@ -83,7 +109,8 @@ func TestDeliberateDifferences(t *testing.T) {
 				t.Fatal(err)
 			}
 			if envoy.Allowed != c.envoy || ours.Allowed != c.ours {
-				t.Errorf("envoy allows: %v, want %v; authz allows: %v, want %v", envoy.Allowed, c.envoy, ours.Allowed, c.ours)
+				t.Errorf("envoy allows: %v, want %v; authz allows: %v, want %v", envoy.Allowed, c.envoy,
+					ours.Allowed, c.ours)
 			}
 			if exception, ok := explainDifference(s, view, ours, envoy); !ok || exception != c.exception {
 				t.Errorf("explained is %v, by %v", ok, exception)

@@ -65,7 +65,8 @@ func formatFixture(s *pair.Set, r *pair.Request, view *authz.Request) string {
 		value(pair.OtherNamespace, pair.OtherKey, r.OtherMetadata)
 	}
 	if view.Peer != nil {
-		fmt.Fprintf(&b, "  peer: {URISANs: %q, DNSSANs: %q, Subject: %q}\n", view.Peer.URISANs, view.Peer.DNSSANs, view.Peer.Subject)
+		fmt.Fprintf(&b, "  peer: {URISANs: %q, DNSSANs: %q, Subject: %q}\n", view.Peer.URISANs, view.Peer.DNSSANs,
+			view.Peer.Subject)
 	}
 	return b.String()
 }

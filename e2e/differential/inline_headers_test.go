@@ -18,8 +18,10 @@ import (
 )
 
 // others are headers that a client may send and that Envoy does not keep on one line, although one might think so.
-var nonInlineHeaders = strings.Fields("accept-language cookie forwarded from host-x max-forwards proxy-authorization range x-real-ip x-b3-traceid traceparent " +
-	"tracestate baggage access-control-allow-origin grpc-status x-envoy-peer-metadata date server set-cookie location etag vary x-envoy-original-dst-host " +
+var nonInlineHeaders = strings.Fields("accept-language cookie forwarded from host-x max-forwards " +
+	"proxy-authorization range x-real-ip x-b3-traceid traceparent " +
+	"tracestate baggage access-control-allow-origin grpc-status x-envoy-peer-metadata date server set-cookie " +
+	"location etag vary x-envoy-original-dst-host " +
 	"sec-websocket-key x-amzn-trace-id x-cloud-trace-context x-ot-span-context x-envoy-original-method x-a")
 
 // TestOneLine asks Envoy, header by header, whether it joins two lines into one.
@@ -32,10 +34,15 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 			Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: ","},
 		}}}
 		sets = append(sets, &pair.Set{Filters: []pair.Filter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
-			"p": {Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: []*rbacv3.Principal{comma}},
+			"p": {
+				Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+				Principals:  []*rbacv3.Principal{comma},
+			},
 		}}}}})
 		lines := []pair.HeaderLine{{Name: name, Value: "1"}, {Name: name, Value: "2"}}
-		queries = append(queries, reference.Query{SetIndex: i, Request: &pair.Request{HTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: lines}})
+		queries = append(queries, reference.Query{
+			SetIndex: i, Request: &pair.Request{HTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: lines},
+		})
 	}
 	e, ctx := sharedEnvoy(t), context.Background()
 	if err := e.Load(ctx, sets); err != nil {
@@ -52,7 +59,8 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 			t.Error(err)
 		}
 		if want := slices.Contains(oracle.InlineHeaders, name); outcome.Allowed != want || authz.OneLine(name) != want {
-			t.Errorf("%s: envoy keeps it on one line: %v; the oracle says %v, authz %v", name, outcome.Allowed, want, authz.OneLine(name))
+			t.Errorf("%s: envoy keeps it on one line: %v; the oracle says %v, authz %v", name, outcome.Allowed, want,
+				authz.OneLine(name))
 		}
 	})
 	if err != nil {

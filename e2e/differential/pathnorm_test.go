@@ -16,7 +16,9 @@ import (
 )
 
 // modes are the listeners with Istio's four settings of pathNormalization.
-var normalizationModes = map[string]string{"none": "NONE", "base": "BASE", "merge": "MERGE_SLASHES", "decode": "DECODE_AND_MERGE_SLASHES"}
+var normalizationModes = map[string]string{
+	"none": "NONE", "base": "BASE", "merge": "MERGE_SLASHES", "decode": "DECODE_AND_MERGE_SLASHES",
+}
 
 // TestPathNormalization asks Envoy for the path that its filters see, in all modes of Istio, and holds authz/pathnorm against it.
 func TestPathNormalization(t *testing.T) {
@@ -37,7 +39,9 @@ func TestPathNormalization(t *testing.T) {
 			c := &pair.Conn{Listener: l, Source: loopback, Destination: loopback}
 			var queries []reference.Query
 			for _, target := range pathTestTargets() {
-				queries = append(queries, reference.Query{Request: &pair.Request{HTTP: true, Method: "GET", Target: target, Host: "h"}})
+				queries = append(queries, reference.Query{
+					Request: &pair.Request{HTTP: true, Method: "GET", Target: target, Host: "h"},
+				})
 			}
 			seen, rejected := 0, map[string]int{}
 			err := e.RunQueries(ctx, c, queries, func(q reference.Query, reply *reference.Reply) {
@@ -84,7 +88,10 @@ func pathTestTargets() []string {
 			all = append(all, "/x"+string([]byte{byte(b)})+"y")
 		}
 	}
-	fragments := []string{"/", "//", ".", "..", "%2e", "%2E%2e", "a", "%2f", "%5C", `\`, ";", "%3b", "?", "#", "%", "%2", "%zz", "%25", "%00"}
+	fragments := []string{
+		"/", "//", ".", "..", "%2e", "%2E%2e", "a", "%2f", "%5C", `\`, ";", "%3b", "?", "#", "%", "%2",
+		"%zz", "%25", "%00",
+	}
 	for _, a := range fragments {
 		for _, b := range fragments {
 			for _, c := range fragments {
@@ -92,5 +99,6 @@ func pathTestTargets() []string {
 			}
 		}
 	}
-	return append(all, "/%/..%41", "/%/../bc%41", "/x%/../y%4%31", "/a/%/../..;/%%34e", "/a/..;x/b%2%36", "*", "/%252e%252e/", "/%252f", "/..;x/..;/b", "/a/../../../b", "/.../a", "/a?b/../c//d%2f#e", "/a/b/..?..", "/a b")
+	return append(all, "/%/..%41", "/%/../bc%41", "/x%/../y%4%31", "/a/%/../..;/%%34e", "/a/..;x/b%2%36", "*",
+		"/%252e%252e/", "/%252f", "/..;x/..;/b", "/a/../../../b", "/.../a", "/a?b/../c//d%2f#e", "/a/b/..?..", "/a b")
 }

@@ -128,7 +128,9 @@ func generateSets(seed, load uint64, network bool) ([]*pair.Set, []*pair.Compile
 	return sets, compiled, nil
 }
 
-func (r *Report) runLoad(ctx context.Context, e *reference.Envoy, seed, load uint64, sets []*pair.Set, compiled []*pair.CompiledSet) error {
+func (r *Report) runLoad(
+	ctx context.Context, e *reference.Envoy, seed, load uint64, sets []*pair.Set, compiled []*pair.CompiledSet,
+) error {
 	w := gen.New(seed, ^load)
 	conns := make([]*pair.Conn, connsPerLoad)
 	queries := make([][]reference.Query, connsPerLoad)
@@ -155,7 +157,9 @@ func (r *Report) runLoad(ctx context.Context, e *reference.Envoy, seed, load uin
 }
 
 // check compares one pair.
-func (r *Report) checkReply(c *pair.Conn, port uint16, s *pair.Set, compiled *pair.CompiledSet, request *pair.Request, reply *reference.Reply) {
+func (r *Report) checkReply(
+	c *pair.Conn, port uint16, s *pair.Set, compiled *pair.CompiledSet, request *pair.Request, reply *reference.Reply,
+) {
 	fail := func(description string) { r.recordFailure(s, request, c, description) }
 	view, ok := request.View(c, port)
 	if reason := reply.MalformedReason(); reason != "" {
@@ -179,7 +183,10 @@ func (r *Report) checkReply(c *pair.Conn, port uint16, s *pair.Set, compiled *pa
 }
 
 // compare counts a pair of which Envoy's answer is known.
-func (r *Report) recordPair(s *pair.Set, compiled *pair.CompiledSet, request *pair.Request, c *pair.Conn, view *authz.Request, envoy pair.Outcome) {
+func (r *Report) recordPair(
+	s *pair.Set, compiled *pair.CompiledSet, request *pair.Request, c *pair.Conn, view *authz.Request,
+	envoy pair.Outcome,
+) {
 	explain := false
 	r.withLock(func() { explain = r.Pairs%8 == 0 })
 	exceptions, difference := compareOutcomes(s, compiled, view, envoy, explain)
@@ -208,7 +215,8 @@ func (r *Report) recordPair(s *pair.Set, compiled *pair.CompiledSet, request *pa
 // fail keeps one failure of a set, since they are often the same.
 func (r *Report) recordFailure(s *pair.Set, request *pair.Request, c *pair.Conn, description string) {
 	r.withLock(func() {
-		if r.FailureCount++; len(r.Failures) < maxFailures && (len(r.Failures) == 0 || r.Failures[len(r.Failures)-1].Set != s) {
+		if r.FailureCount++; len(r.Failures) < maxFailures &&
+			(len(r.Failures) == 0 || r.Failures[len(r.Failures)-1].Set != s) {
 			r.Failures = append(r.Failures, Failure{s, request, c, description})
 		}
 	})
@@ -223,7 +231,8 @@ func (r *Report) withLock(f func()) {
 // String is a few lines for people.
 func (r *Report) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d pairs with %d sets: %d denied, %d with a policy named; %d differ without a reason\n", r.Pairs, r.Sets, r.Denied, r.WithMatchedPolicy, r.FailureCount)
+	fmt.Fprintf(&b, "%d pairs with %d sets: %d denied, %d with a policy named; %d differ without a reason\n", r.Pairs,
+		r.Sets, r.Denied, r.WithMatchedPolicy, r.FailureCount)
 	for e, name := range oracle.ExceptionNames {
 		if n := r.DeliberateDifferences[e]; n > 0 {
 			fmt.Fprintf(&b, "%8d differ deliberately: %s\n", n, name)

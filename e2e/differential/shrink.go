@@ -11,18 +11,21 @@ import (
 // Shrink makes the failure's pair small: the smallest that was found on which authz and Envoy still differ on the same
 // connection.
 func (f *Failure) Shrink(ctx context.Context, e *reference.Envoy) error {
-	p, err := shrink.Shrink(shrink.Pair{Set: f.Set, Request: f.Request}, setsPerLoad, func(candidates []shrink.Pair) (int, error) {
-		i, description, err := firstFailure(ctx, e, f.Conn, candidates)
-		if i >= 0 {
-			f.Description = description
-		}
-		return i, err
-	})
+	p, err := shrink.Shrink(shrink.Pair{Set: f.Set, Request: f.Request}, setsPerLoad,
+		func(candidates []shrink.Pair) (int, error) {
+			i, description, err := firstFailure(ctx, e, f.Conn, candidates)
+			if i >= 0 {
+				f.Description = description
+			}
+			return i, err
+		})
 	f.Set, f.Request = p.Set, p.Request
 	return err
 }
 
-func firstFailure(ctx context.Context, e *reference.Envoy, c *pair.Conn, candidates []shrink.Pair) (int, string, error) {
+func firstFailure(
+	ctx context.Context, e *reference.Envoy, c *pair.Conn, candidates []shrink.Pair,
+) (int, string, error) {
 	var sets []*pair.Set
 	var queries []reference.Query
 	compiled := make([]*pair.CompiledSet, len(candidates))
@@ -57,31 +60,32 @@ func (f *Failure) FormatFixture(listenPort uint16) string {
 
 // ShrinkTCP is Shrink for a TCP session. It starts an Envoy for each round.
 func (f *Failure) ShrinkTCP(ctx context.Context) error {
-	p, err := shrink.Shrink(shrink.Pair{Set: f.Set, Request: f.Request}, setsPerLoad, func(candidates []shrink.Pair) (int, error) {
-		var sets []*pair.Set
-		var sessions []reference.Session
-		for i, p := range candidates {
-			sets = append(sets, p.Set)
-			sessions = append(sessions, reference.Session{SetIndex: i, Conn: f.Conn, Request: p.Request})
-		}
-		outcomes, err := reference.RunTCPSessions(ctx, sets, sessions)
-		if err != nil {
-			return -1, err
-		}
-		for i, p := range candidates {
-			compiled, err := p.Set.Compile()
+	p, err := shrink.Shrink(shrink.Pair{Set: f.Set, Request: f.Request}, setsPerLoad,
+		func(candidates []shrink.Pair) (int, error) {
+			var sets []*pair.Set
+			var sessions []reference.Session
+			for i, p := range candidates {
+				sets = append(sets, p.Set)
+				sessions = append(sessions, reference.Session{SetIndex: i, Conn: f.Conn, Request: p.Request})
+			}
+			outcomes, err := reference.RunTCPSessions(ctx, sets, sessions)
 			if err != nil {
 				return -1, err
 			}
-			r := newReport()
-			view, _ := p.Request.View(f.Conn, 0)
-			if r.recordPair(p.Set, compiled, p.Request, f.Conn, view, outcomes[i]); len(r.Failures) > 0 {
-				f.Description = r.Failures[0].Description
-				return i, nil
+			for i, p := range candidates {
+				compiled, err := p.Set.Compile()
+				if err != nil {
+					return -1, err
+				}
+				r := newReport()
+				view, _ := p.Request.View(f.Conn, 0)
+				if r.recordPair(p.Set, compiled, p.Request, f.Conn, view, outcomes[i]); len(r.Failures) > 0 {
+					f.Description = r.Failures[0].Description
+					return i, nil
+				}
 			}
-		}
-		return -1, nil
-	})
+			return -1, nil
+		})
 	f.Set, f.Request = p.Set, p.Request
 	return err
 }

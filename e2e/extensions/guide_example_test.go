@@ -45,7 +45,8 @@ func TestGuideExampleRunsInDemo(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 
-	demo := exec.Command(filepath.Join(dir, "reader"), "demo", "-f", "plugin.yaml", "--listen", "127.0.0.1:0") //nolint:gosec // it has just been built
+	demo := exec.Command(filepath.Join(dir, "reader"), "demo", "-f", "plugin.yaml", "--listen",
+		"127.0.0.1:0") //nolint:gosec // it has just been built
 	demo.Dir = dir
 	out, err := demo.StdoutPipe()
 	testutil.NoError(t, err)

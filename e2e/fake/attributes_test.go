@@ -30,7 +30,10 @@ const (
 )
 
 var policyAttributes = []policyAttribute{
-	{name: "principals", matchingValue: "[cluster.local/ns/default/sa/sleep]", otherValue: "[cluster.local/ns/default/sa/curl]"},
+	{
+		name: "principals", matchingValue: "[cluster.local/ns/default/sa/sleep]",
+		otherValue: "[cluster.local/ns/default/sa/curl]",
+	},
 	{name: "namespaces", matchingValue: "[default]", otherValue: "[other]"},
 	{name: "serviceAccounts", matchingValue: "[default/sleep]", otherValue: "[default/curl]"},
 	{name: "ipBlocks", matchingValue: podCIDR, otherValue: unrelatedCIDR},
@@ -41,13 +44,22 @@ var policyAttributes = []policyAttribute{
 	{name: "methods", matchingValue: "[GET]", otherValue: "[POST]", httpOnly: true},
 	{name: "paths", matchingValue: "[/a/b]", otherValue: "[/a]", httpOnly: true},
 	{name: "request.headers[x-team]", matchingValue: "[web]", otherValue: "[shop]", httpOnly: true},
-	{name: "request.headers[:authority]", matchingValue: "[shop.example]", otherValue: "[other.example]", httpOnly: true},
-	{name: "request.headers[:authority]", matchingValue: "[SHOP.example]", otherValue: "[OTHER.example]", httpOnly: true},
+	{
+		name: "request.headers[:authority]", matchingValue: "[shop.example]",
+		otherValue: "[other.example]", httpOnly: true,
+	},
+	{
+		name: "request.headers[:authority]", matchingValue: "[SHOP.example]",
+		otherValue: "[OTHER.example]", httpOnly: true,
+	},
 	{name: "source.ip", matchingValue: podCIDR, otherValue: unrelatedCIDR},
 	{name: "remote.ip", matchingValue: podCIDR, otherValue: unrelatedCIDR, remoteAddrKind: "peer"},
 	{name: "remote.ip", matchingValue: externalClientCIDR, otherValue: unrelatedCIDR, remoteAddrKind: "client"},
 	{name: "source.namespace", matchingValue: "[default]", otherValue: "[other]"},
-	{name: "source.principal", matchingValue: "[cluster.local/ns/default/sa/sleep]", otherValue: "[cluster.local/ns/default/sa/curl]"},
+	{
+		name: "source.principal", matchingValue: "[cluster.local/ns/default/sa/sleep]",
+		otherValue: "[cluster.local/ns/default/sa/curl]",
+	},
 	{name: "destination.ip", matchingValue: "[VIP]", otherValue: unrelatedCIDR},
 	{name: "destination.port", matchingValue: servicePorts, otherValue: `["70"]`},
 	{name: "connection.sni", matchingValue: "[shop.example]", otherValue: "[other.example]", tlsOnly: true},
@@ -120,7 +132,9 @@ func TestAuthorizationAttributes(t *testing.T) {
 	var manifests []string
 	for _, a := range policyAttributes {
 		for form := range 8 {
-			g := &policyService{policyAttribute: a, deny: form&1 != 0, negated: form&2 != 0, usesMatchingValue: form&4 != 0}
+			g := &policyService{
+				policyAttribute: a, deny: form&1 != 0, negated: form&2 != 0, usesMatchingValue: form&4 != 0,
+			}
 			n := len(services)
 			g.ip = fmt.Sprintf("10.97.%d.%d", n/200, n%200+1)
 			g.matchingValue = strings.ReplaceAll(g.matchingValue, "VIP", g.ip)
@@ -182,7 +196,9 @@ func reachesApplication(from *Pod, addr, kind string, h2 bool) (bool, error) {
 	}
 	c := from.HTTPClient(addr, h2)
 	defer c.CloseIdleConnections()
-	c.Transport.(*http.Transport).TLSClientConfig = &tls.Config{InsecureSkipVerify: true, ServerName: "shop.example"} //nolint:gosec // the application's own certificate
+	c.Transport.(*http.Transport).TLSClientConfig = &tls.Config{
+		InsecureSkipVerify: true, ServerName: "shop.example",
+	} //nolint:gosec // the application's own certificate
 	scheme := "http"
 	if kind == "TLS" {
 		scheme = "https"

@@ -27,7 +27,8 @@ func (x *fixtureRunner) startBackground(r *requestLine) {
 				close(started)
 			}
 			if len(problems) > 0 {
-				x.t.Errorf("%s:%d: %s (request %d)\n\t%s", x.fixture.path, r.line, r.source, n, strings.Join(problems, "\n\t"))
+				x.t.Errorf("%s:%d: %s (request %d)\n\t%s", x.fixture.path, r.line, r.source, n,
+					strings.Join(problems, "\n\t"))
 			}
 			if once || len(problems) > 0 {
 				return

@@ -50,7 +50,9 @@ func (p *Pod) OpenTunnel(_ context.Context, authority string) (net.Conn, error) 
 
 // HTTP returns a client whose connections are tunnels to authority. h2 is prior knowledge.
 func (p *Pod) HTTPClient(authority string, h2 bool) *http.Client {
-	c := hbonepeer.NewHTTPClient(func(ctx context.Context) (net.Conn, error) { return p.OpenTunnel(ctx, authority) }, h2)
+	c := hbonepeer.NewHTTPClient(func(ctx context.Context) (net.Conn, error) {
+		return p.OpenTunnel(ctx, authority)
+	}, h2)
 	p.mesh.T.Cleanup(c.CloseIdleConnections)
 	return c
 }

@@ -49,7 +49,9 @@ func startDNS(t testing.TB, names map[string][]string) (*dnsServer, *net.Resolve
 		}
 		for _, text := range addresses {
 			ip := netip.MustParseAddr(text)
-			head := dns.RR_Header{Name: q.Question[0].Name, Rrtype: q.Question[0].Qtype, Class: dns.ClassINET, Ttl: dnsTTL}
+			head := dns.RR_Header{
+				Name: q.Question[0].Name, Rrtype: q.Question[0].Qtype, Class: dns.ClassINET, Ttl: dnsTTL,
+			}
 			switch {
 			case ip.Is4() && head.Rrtype == dns.TypeA:
 				a.Answer = append(a.Answer, &dns.A{Hdr: head, A: ip.AsSlice()})

@@ -73,8 +73,10 @@ func (i *Istiod) serviceEndpoints(authority string) (out []serviceEndpoint) {
 				continue
 			}
 			return forEachOfKind(i.objects, "Pod", func(pod *corev1.Pod) error {
-				if pod.Namespace == svc.Namespace && labels.SelectorFromSet(svc.Spec.Selector).Matches(labels.Set(pod.Labels)) {
-					out = append(out, serviceEndpoint{pod.Labels[networkLabel], pod.Status.PodIP, port.TargetPort.IntVal})
+				if pod.Namespace == svc.Namespace &&
+					labels.SelectorFromSet(svc.Spec.Selector).Matches(labels.Set(pod.Labels)) {
+					out = append(out,
+						serviceEndpoint{pod.Labels[networkLabel], pod.Status.PodIP, port.TargetPort.IntVal})
 				}
 				return nil
 			})

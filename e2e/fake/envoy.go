@@ -76,11 +76,14 @@ func (e *realEnvoy) completeBootstrap(bootstrap []byte) ([]byte, error) {
 		return nil, err
 	}
 	host, port, _ := strings.Cut(e.dnsAddr, ":")
-	b["typed_dns_resolver_config"] = map[string]any{"name": "envoy.network.dns_resolver.cares", "typed_config": map[string]any{
-		"@type":                "type.googleapis.com/envoy.extensions.network.dns_resolver.cares.v3.CaresDnsResolverConfig",
-		"resolvers":            []any{map[string]any{"socket_address": map[string]any{"address": host, "port_value": json.Number(port)}}},
-		"dns_resolver_options": map[string]any{"no_default_search_domain": true},
-	}}
+	b["typed_dns_resolver_config"] = map[string]any{"name": "envoy.network.dns_resolver.cares",
+		"typed_config": map[string]any{
+			"@type": "type.googleapis.com/envoy.extensions.network.dns_resolver.cares.v3.CaresDnsResolverConfig",
+			"resolvers": []any{
+				map[string]any{"socket_address": map[string]any{"address": host, "port_value": json.Number(port)}},
+			},
+			"dns_resolver_options": map[string]any{"no_default_search_domain": true},
+		}}
 	node := e.mesh.xdsNode()
 	b["node"] = map[string]any{"id": node.GetId(), "cluster": node.GetCluster()}
 	return json.Marshal(b)
@@ -121,7 +124,9 @@ func (e *realEnvoy) waitForACKs() {
 func (e *realEnvoy) stockResources() ([]*discoveryv3.Resource, error) {
 	r := &testmesh.Resources{}
 	var err error
-	for url, list := range map[string]*[]map[string]any{xdsclient.TypeListener: &r.Listeners, xdsclient.TypeCluster: &r.Clusters, xdsclient.TypeEndpoint: &r.Endpoints} {
+	for url, list := range map[string]*[]map[string]any{
+		xdsclient.TypeListener: &r.Listeners, xdsclient.TypeCluster: &r.Clusters, xdsclient.TypeEndpoint: &r.Endpoints,
+	} {
 		if *list, err = e.mesh.resourcesAsJSON(url); err != nil {
 			return nil, err
 		}
@@ -209,7 +214,11 @@ func (m *Mesh) lookupSecret(name string, id *testmesh.Identity) (*tlsv3.Secret, 
 		return &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: b}}
 	}
 	trusted := func(pem []byte) *tlsv3.Secret {
-		return &tlsv3.Secret{Name: name, Type: &tlsv3.Secret_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{TrustedCa: inline(pem)}}}
+		return &tlsv3.Secret{
+			Name: name, Type: &tlsv3.Secret_ValidationContext{
+				ValidationContext: &tlsv3.CertificateValidationContext{TrustedCa: inline(pem)},
+			},
+		}
 	}
 	file, isFile := strings.CutPrefix(name, "file-root:")
 	switch {
@@ -249,7 +258,8 @@ const envoyRunEnvVar = "GOWAYPOINT_FIXTURES_ON_ENVOY"
 // giveAddresses makes all of 10.0.0.0/8 local in the network namespace that this process has.
 func addLocalRoutes() error {
 	for _, args := range [][]string{{"link", "set", "lo", "up"}, {"route", "add", "local", "10.0.0.0/8", "dev", "lo"}} {
-		if out, err := exec.Command("ip", args...).CombinedOutput(); err != nil { //nolint:noctx,gosec // ends by itself; fixed arguments
+		if out, err := exec.Command("ip",
+			args...).CombinedOutput(); err != nil { //nolint:noctx,gosec // ends by itself; fixed arguments
 			return fmt.Errorf("ip %s: %w: %s", strings.Join(args, " "), err, out)
 		}
 	}

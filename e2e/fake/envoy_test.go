@@ -38,7 +38,8 @@ func TestFixturesOnEnvoy(t *testing.T) {
 			t.Parallel()
 			slots <- true
 			defer func() { <-slots }()
-			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFixtures$/^"+regexp.QuoteMeta(name)+"$", "-test.v") //nolint:gosec // this very program
+			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFixtures$/^"+regexp.QuoteMeta(name)+"$",
+				"-test.v") //nolint:gosec // this very program
 			cmd.Env = append(os.Environ(), envoyRunEnvVar+"=1")
 			cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 			if os.Geteuid() != 0 { // root of a namespace of one's own may do the same

@@ -21,20 +21,21 @@ func serveExtAuthz(_ *Pod, l net.Listener) {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
-	s := &http.Server{Protocols: protocols, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // of tests
-		if strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
-			overGRPC.ServeHTTP(w, r)
-			return
-		}
-		w.Header().Set("X-Ext-Authz-Path", r.URL.Path)
-		if r.Header.Get("X-Ext-Authz") == "allow" {
-			w.Header().Set("X-Ext-Authz-Check-Result", "allowed")
-			return
-		}
-		w.Header().Set("X-Ext-Authz-Check-Result", "denied")
-		w.WriteHeader(http.StatusForbidden)
-		_, _ = io.WriteString(w, "denied by ext_authz") // a proxy that is gone needs no answer
-	})}
+	s := &http.Server{Protocols: protocols,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // of tests
+			if strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
+				overGRPC.ServeHTTP(w, r)
+				return
+			}
+			w.Header().Set("X-Ext-Authz-Path", r.URL.Path)
+			if r.Header.Get("X-Ext-Authz") == "allow" {
+				w.Header().Set("X-Ext-Authz-Check-Result", "allowed")
+				return
+			}
+			w.Header().Set("X-Ext-Authz-Check-Result", "denied")
+			w.WriteHeader(http.StatusForbidden)
+			_, _ = io.WriteString(w, "denied by ext_authz") // a proxy that is gone needs no answer
+		})}
 	_ = s.Serve(l) // ends with the listener
 }
 
@@ -45,11 +46,17 @@ type extAuthzService struct {
 func (extAuthzService) Check(_ context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
 	a := q.GetAttributes()
 	http := a.GetRequest().GetHttp()
-	result := []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "x-ext-authz-check-result", Value: "allowed"}}}
-	if http.GetHeaders()["x-ext-authz"] == "allow" || http == nil && strings.HasSuffix(a.GetSource().GetPrincipal(), "/sa/sleep") {
-		return &servicev3.CheckResponse{HttpResponse: &servicev3.CheckResponse_OkResponse{OkResponse: &servicev3.OkHttpResponse{Headers: result}}}, nil
+	result := []*corev3.HeaderValueOption{
+		{Header: &corev3.HeaderValue{Key: "x-ext-authz-check-result", Value: "allowed"}},
+	}
+	if http.GetHeaders()["x-ext-authz"] == "allow" ||
+		http == nil && strings.HasSuffix(a.GetSource().GetPrincipal(), "/sa/sleep") {
+		return &servicev3.CheckResponse{
+			HttpResponse: &servicev3.CheckResponse_OkResponse{OkResponse: &servicev3.OkHttpResponse{Headers: result}},
+		}, nil
 	}
 	result[0].Header.Value = "denied"
-	return &servicev3.CheckResponse{Status: &status.Status{Code: 7}, HttpResponse: &servicev3.CheckResponse_DeniedResponse{
-		DeniedResponse: &servicev3.DeniedHttpResponse{Headers: result, Body: "denied by ext_authz"}}}, nil
+	return &servicev3.CheckResponse{Status: &status.Status{Code: 7},
+		HttpResponse: &servicev3.CheckResponse_DeniedResponse{
+			DeniedResponse: &servicev3.DeniedHttpResponse{Headers: result, Body: "denied by ext_authz"}}}, nil
 }

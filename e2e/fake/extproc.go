@@ -46,7 +46,10 @@ type modelRouter struct {
 func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error {
 	set := func(pairs ...string) (out []*corev3.HeaderValueOption) {
 		for i := 0; i < len(pairs); i += 2 {
-			out = append(out, &corev3.HeaderValueOption{Header: &corev3.HeaderValue{Key: pairs[i], RawValue: []byte(pairs[i+1])}, AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD})
+			out = append(out, &corev3.HeaderValueOption{
+				Header:       &corev3.HeaderValue{Key: pairs[i], RawValue: []byte(pairs[i+1])},
+				AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD,
+			})
 		}
 		return out
 	}
@@ -68,9 +71,12 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 			return nil //nolint:nilerr // The proxy has ended the stream.
 		}
 		if c := q.GetProtocolConfig(); c != nil {
-			duplex, duplexResponse = c.GetRequestBodyMode() == procv3.ProcessingMode_FULL_DUPLEX_STREAMED, c.GetResponseBodyMode() == procv3.ProcessingMode_FULL_DUPLEX_STREAMED
+			duplex, duplexResponse = c.GetRequestBodyMode() == procv3.ProcessingMode_FULL_DUPLEX_STREAMED,
+				c.GetResponseBodyMode() == procv3.ProcessingMode_FULL_DUPLEX_STREAMED
 		}
-		for _, all := range []map[string]*structpb.Struct{q.GetAttributes(), q.GetMetadataContext().GetFilterMetadata()} {
+		for _, all := range []map[string]*structpb.Struct{
+			q.GetAttributes(), q.GetMetadataContext().GetFilterMetadata(),
+		} {
 			for _, a := range all {
 				for k, v := range a.GetFields() {
 					b, _ := protojson.Marshal(v)
@@ -83,10 +89,17 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 		case *servicev3.ProcessingRequest_RequestHeaders:
 			saw = append(saw, "head")
 			delay, _ = time.ParseDuration(get(part.RequestHeaders.GetHeaders(), "do-processor-delay"))
-			if withheld = duplex && !part.RequestHeaders.GetEndOfStream() && get(part.RequestHeaders.GetHeaders(), "upgrade") == ""; withheld {
+			if withheld = duplex && !part.RequestHeaders.GetEndOfStream() &&
+				get(part.RequestHeaders.GetHeaders(), "upgrade") == ""; withheld {
 				continue
 			}
-			a.Response = &servicev3.ProcessingResponse_RequestHeaders{RequestHeaders: &servicev3.HeadersResponse{Response: &servicev3.CommonResponse{HeaderMutation: &servicev3.HeaderMutation{SetHeaders: set("x-processor", m.name)}}}}
+			a.Response = &servicev3.ProcessingResponse_RequestHeaders{
+				RequestHeaders: &servicev3.HeadersResponse{
+					Response: &servicev3.CommonResponse{
+						HeaderMutation: &servicev3.HeaderMutation{SetHeaders: set("x-processor", m.name)},
+					},
+				},
+			}
 		case *servicev3.ProcessingRequest_RequestBody:
 			if !slices.Contains(saw, "body") {
 				saw = append(saw, "body")
@@ -104,8 +117,14 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 			}
 			_ = json.NewDecoder(bytes.NewReader(body)).Decode(&doc)
 			if doc.Refuse != 0 {
-				a.Response = &servicev3.ProcessingResponse_ImmediateResponse{ImmediateResponse: &servicev3.ImmediateResponse{Status: &typev3.HttpStatus{Code: typev3.StatusCode(doc.Refuse)},
-					Headers: &servicev3.HeaderMutation{SetHeaders: set("content-type", "application/json", "x-refused-by", m.name)}, Body: []byte(`{"error":"no"}`)}}
+				a.Response = &servicev3.ProcessingResponse_ImmediateResponse{
+					ImmediateResponse: &servicev3.ImmediateResponse{
+						Status: &typev3.HttpStatus{Code: typev3.StatusCode(doc.Refuse)},
+						Headers: &servicev3.HeaderMutation{
+							SetHeaders: set("content-type", "application/json", "x-refused-by", m.name),
+						}, Body: []byte(`{"error":"no"}`),
+					},
+				}
 				break
 			}
 			c := &servicev3.CommonResponse{HeaderMutation: &servicev3.HeaderMutation{}, ClearRouteCache: true}
@@ -116,7 +135,8 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 			}
 			if doc.Say != "" {
 				body = []byte(doc.Say)
-				c.HeaderMutation.SetHeaders = append(c.HeaderMutation.SetHeaders, set("content-length", strconv.Itoa(len(body)))...)
+				c.HeaderMutation.SetHeaders = append(c.HeaderMutation.SetHeaders,
+					set("content-length", strconv.Itoa(len(body)))...)
 				if !duplex {
 					c.BodyMutation = &servicev3.BodyMutation{Mutation: &servicev3.BodyMutation_Body{Body: body}}
 				}
@@ -125,12 +145,18 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 				a.DynamicMetadata, _ = structpb.NewStruct(map[string]any{"models": map[string]any{"name": doc.Model}})
 			}
 			if withheld {
-				a.Response = &servicev3.ProcessingResponse_RequestHeaders{RequestHeaders: &servicev3.HeadersResponse{Response: c}}
+				a.Response = &servicev3.ProcessingResponse_RequestHeaders{
+					RequestHeaders: &servicev3.HeadersResponse{Response: c},
+				}
 				if s.Send(a) != nil {
 					return nil //nolint:nilerr // The proxy has ended the stream.
 				}
 				for len(body) > 60000 {
-					if s.Send(&servicev3.ProcessingResponse{Response: &servicev3.ProcessingResponse_RequestBody{RequestBody: &servicev3.BodyResponse{Response: streamedChunk(body[:60000], false)}}}) != nil {
+					if s.Send(&servicev3.ProcessingResponse{
+						Response: &servicev3.ProcessingResponse_RequestBody{
+							RequestBody: &servicev3.BodyResponse{Response: streamedChunk(body[:60000], false)},
+						},
+					}) != nil {
 						return nil //nolint:nilerr // The proxy has ended the stream.
 					}
 					body = body[60000:]
@@ -143,17 +169,24 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 			a.Response = &servicev3.ProcessingResponse_RequestBody{RequestBody: &servicev3.BodyResponse{Response: c}}
 		case *servicev3.ProcessingRequest_ResponseHeaders:
 			slices.Sort(attributes)
-			fields := set("x-processor-saw", strings.Join(saw, "+")+"+"+get(part.ResponseHeaders.GetHeaders(), ":status"))
+			fields := set("x-processor-saw",
+				strings.Join(saw, "+")+"+"+get(part.ResponseHeaders.GetHeaders(), ":status"))
 			if attributes != nil {
 				fields = append(fields, set("x-processor-attributes", strings.Join(attributes, " "))...)
 			}
-			a.Response = &servicev3.ProcessingResponse_ResponseHeaders{ResponseHeaders: &servicev3.HeadersResponse{Response: &servicev3.CommonResponse{HeaderMutation: &servicev3.HeaderMutation{SetHeaders: fields}}}}
+			a.Response = &servicev3.ProcessingResponse_ResponseHeaders{
+				ResponseHeaders: &servicev3.HeadersResponse{
+					Response: &servicev3.CommonResponse{HeaderMutation: &servicev3.HeaderMutation{SetHeaders: fields}},
+				},
+			}
 			if get(part.ResponseHeaders.GetHeaders(), "content-type") == "text/event-stream" && !duplexResponse {
 				a.ModeOverride = &procv3.ProcessingMode{ResponseBodyMode: procv3.ProcessingMode_STREAMED}
 			}
 		case *servicev3.ProcessingRequest_ResponseBody:
 			body := bytes.ReplaceAll(part.ResponseBody.GetBody(), []byte("secret"), []byte("[gone]"))
-			c := &servicev3.CommonResponse{BodyMutation: &servicev3.BodyMutation{Mutation: &servicev3.BodyMutation_Body{Body: body}}}
+			c := &servicev3.CommonResponse{
+				BodyMutation: &servicev3.BodyMutation{Mutation: &servicev3.BodyMutation_Body{Body: body}},
+			}
 			if duplexResponse {
 				c = streamedChunk(body, part.ResponseBody.GetEndOfStream())
 			}
@@ -171,5 +204,11 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 }
 
 func streamedChunk(b []byte, end bool) *servicev3.CommonResponse {
-	return &servicev3.CommonResponse{BodyMutation: &servicev3.BodyMutation{Mutation: &servicev3.BodyMutation_StreamedResponse{StreamedResponse: &servicev3.StreamedBodyResponse{Body: b, EndOfStream: end}}}}
+	return &servicev3.CommonResponse{
+		BodyMutation: &servicev3.BodyMutation{
+			Mutation: &servicev3.BodyMutation_StreamedResponse{
+				StreamedResponse: &servicev3.StreamedBodyResponse{Body: b, EndOfStream: end},
+			},
+		},
+	}
 }

@@ -26,7 +26,8 @@ func TestMeshOfFaults(t *testing.T) {
 	// istiod keeps the first file logger of its process for good, which may be another test's.
 	const childEnvVar = "GOWAYPOINT_MESH_OF_FAULTS"
 	if os.Getenv(childEnvVar) == "" {
-		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMeshOfFaults$", fmt.Sprint("-update=", *update)) //nolint:gosec // this program
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMeshOfFaults$",
+			fmt.Sprint("-update=", *update)) //nolint:gosec // this program
 		cmd.Env = append(os.Environ(), childEnvVar+"=1")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Errorf("%v\n%s", err, out)
@@ -53,11 +54,14 @@ func TestMeshOfFaults(t *testing.T) {
 	// A line for each resource, so that a difference can be read.
 	got := &bytes.Buffer{}
 	for i, kind := range []struct{ name, url string }{
-		{"clusters", xdsclient.TypeCluster}, {"endpoints", xdsclient.TypeEndpoint}, {"listeners", xdsclient.TypeListener},
+		{"clusters", xdsclient.TypeCluster}, {"endpoints", xdsclient.TypeEndpoint},
+		{"listeners", xdsclient.TypeListener},
 	} {
 		fmt.Fprintf(got, "%c%q: [", "{,,"[i], kind.name)
 		for j, e := range m.Server.XDS().Snapshot(kind.url).Entries {
-			text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(&anypb.Any{TypeUrl: kind.url, Value: e.Accepted.Value})
+			text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(&anypb.Any{
+				TypeUrl: kind.url, Value: e.Accepted.Value,
+			})
 			testutil.NoError(t, err)
 			got.WriteString([]string{"\n", ",\n"}[min(j, 1)])
 			testutil.NoError(t, json.Compact(got, text)) // protojson's spaces are random
@@ -71,7 +75,8 @@ func TestMeshOfFaults(t *testing.T) {
 	want := strings.Split(read(file), "\n")
 	for i, line := range strings.Split(got.String(), "\n") {
 		if i >= len(want) || line != want[i] {
-			t.Fatalf("istiod makes something else of mesh.yaml than %s says in line %d: run this test with -update\n%s", file, i+1, line)
+			t.Fatalf("istiod makes something else of mesh.yaml than %s says in line %d: run this test with -update\n%s",
+				file, i+1, line)
 		}
 	}
 }

@@ -26,8 +26,9 @@ import (
 
 // Images are the applications that the manifests may name.
 var BuiltinImages = map[string]Image{
-	"echo": serveEcho, "greeter": serveGreeter, "ratelimit": serveRateLimit, "extauthz": serveExtAuthz, "eastwest": serveEastWestGateway,
-	"site": serveSite, "processor": serveExtProc, "forwardproxy": serveForwardProxy, "frozen": serveUnresponsive,
+	"echo": serveEcho, "greeter": serveGreeter, "ratelimit": serveRateLimit, "extauthz": serveExtAuthz,
+	"eastwest": serveEastWestGateway,
+	"site":     serveSite, "processor": serveExtProc, "forwardproxy": serveForwardProxy, "frozen": serveUnresponsive,
 }
 
 // echo speaks whatever is spoken to it on one port: HTTP/1.1, HTTP/2 without TLS and gRPC over it, WebSocket, HTTP over TLS, and
@@ -58,7 +59,8 @@ func serveEcho(p *Pod, l net.Listener) {
 			switch {
 			case first[0] == 0x16:
 				inner.enqueue(tls.Server(b, appTLSConfig()))
-			case slices.Contains([]string{"GET ", "POST", "PUT ", "DELE", "HEAD", "PRI ", "PATC", "OPTI"}, string(first)):
+			case slices.Contains([]string{"GET ", "POST", "PUT ", "DELE", "HEAD", "PRI ", "PATC", "OPTI"},
+				string(first)):
 				inner.enqueue(b)
 			default:
 				_, _ = io.WriteString(c, p.Name+":") // a peer that is gone shows in the copy
@@ -95,7 +97,8 @@ var appTLSConfig = sync.OnceValue(func() *tls.Config {
 // certificates fills what manifests say of certificates: {ca} is the path of [appCA]'s file, and {client} the data of a Secret with it, and with a
 // certificate for clients and its key.
 func expandCertificates(manifests string) string {
-	return strings.NewReplacer("{ca}", appCAFile(), "{key}", appKeyFile(), "{client}", clientSecretData()).Replace(manifests)
+	return strings.NewReplacer("{ca}", appCAFile(), "{key}", appKeyFile(), "{client}",
+		clientSecretData()).Replace(manifests)
 }
 
 // appClient is the certificate of the application itself: what counts is that one is shown.
@@ -329,7 +332,13 @@ func (h *echoHandler) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 }
 
 // DialWebSocket opens a WebSocket to a path of authority.
-func (p *Pod) DialWebSocket(ctx context.Context, authority, host, path string) (*websocket.Conn, *http.Response, error) {
-	d := websocket.Dialer{NetDialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return p.OpenTunnel(ctx, authority) }}
+func (p *Pod) DialWebSocket(
+	ctx context.Context, authority, host, path string,
+) (*websocket.Conn, *http.Response, error) {
+	d := websocket.Dialer{
+		NetDialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return p.OpenTunnel(ctx, authority)
+		},
+	}
 	return d.DialContext(ctx, "ws://"+host+path, nil)
 }

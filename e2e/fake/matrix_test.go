@@ -26,7 +26,8 @@ import (
 func TestConformanceMatrix(t *testing.T) {
 	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
-	written, err := exec.CommandContext(t.Context(), binary, "conformance", "matrix", "-n", "default").Output() //nolint:gosec // ours
+	written, err := exec.CommandContext(t.Context(), binary, "conformance", "matrix", "-n",
+		"default").Output() //nolint:gosec // ours
 	testutil.NoError(t, err)
 	n := 0 // an API server gives addresses
 	matrix := regexp.MustCompile(`spec: \{ports`).ReplaceAllStringFunc(string(written), func(string) string {
@@ -37,7 +38,9 @@ func TestConformanceMatrix(t *testing.T) {
 
 	const address = "127.19.200.1"
 	r := &testmesh.Resources{}
-	for url, list := range map[string]any{xdsclient.TypeCluster: &r.Clusters, xdsclient.TypeEndpoint: &r.Endpoints, xdsclient.TypeListener: &r.Listeners} {
+	for url, list := range map[string]any{
+		xdsclient.TypeCluster: &r.Clusters, xdsclient.TypeEndpoint: &r.Endpoints, xdsclient.TypeListener: &r.Listeners,
+	} {
 		var all []json.RawMessage
 		for _, e := range m.Server.XDS().Snapshot(url).Entries {
 			message, err := e.Accepted.Message()
@@ -65,13 +68,17 @@ func TestConformanceMatrix(t *testing.T) {
 	dir := t.TempDir()
 	key, err := m.ca.KeyPEM()
 	testutil.NoError(t, err)
-	for name, text := range map[string]string{"mesh.yaml": baseManifests + "\n---\n" + matrix, "ca.pem": string(m.ca.RootPEM), "key.pem": string(key)} {
+	for name, text := range map[string]string{
+		"mesh.yaml": baseManifests + "\n---\n" + matrix, "ca.pem": string(m.ca.RootPEM), "key.pem": string(key),
+	} {
 		testutil.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	for name, waypoint := range map[string]string{"ours": *m.hboneAddr.Load(), "Envoy": address + ":15008"} {
 		t.Run(name, func(t *testing.T) {
-			out, err := exec.CommandContext(t.Context(), binary, "conformance", "-f", filepath.Join(dir, "mesh.yaml"), "--waypoint", waypoint, //nolint:gosec // ours
-				"--ca-cert", filepath.Join(dir, "ca.pem"), "--ca-key", filepath.Join(dir, "key.pem"), "--probe", "Service/default/conformance-*",
+			out, err := exec.CommandContext(t.Context(), binary, "conformance", "-f", filepath.Join(dir, "mesh.yaml"),
+				"--waypoint", waypoint, //nolint:gosec // ours
+				"--ca-cert", filepath.Join(dir, "ca.pem"), "--ca-key", filepath.Join(dir, "key.pem"), "--probe",
+				"Service/default/conformance-*",
 				"--limit", "20", "--rate", "2000").CombinedOutput()
 			if err != nil {
 				t.Errorf("%v\n%s", err, out)

@@ -55,12 +55,14 @@ func startPrivateRegistry(t *testing.T) string {
 	testutil.NoError(t, err)
 	testutil.NoError(t, w.Close())
 	testutil.NoError(t, z.Close())
-	img, err := mutate.AppendLayers(mutate.MediaType(empty.Image, types.OCIManifestSchema1), static.NewLayer(layer.Bytes(), types.OCILayer))
+	img, err := mutate.AppendLayers(mutate.MediaType(empty.Image, types.OCIManifestSchema1),
+		static.NewLayer(layer.Bytes(), types.OCILayer))
 	testutil.NoError(t, err)
 	host := strings.TrimPrefix(server.URL, "http://")
 	ref, err := name.ParseReference(host + "/plugin:1")
 	testutil.NoError(t, err)
-	testutil.NoError(t, remote.Write(ref, img, remote.WithAuth(&authn.Basic{Username: "reader", Password: registryPassword})))
+	testutil.NoError(t,
+		remote.Write(ref, img, remote.WithAuth(&authn.Basic{Username: "reader", Password: registryPassword})))
 	return host
 }
 
@@ -106,10 +108,13 @@ spec:
 	defer func() { _ = conn.Close() }()
 	stream, err := discoveryv3.NewAggregatedDiscoveryServiceClient(conn).DeltaAggregatedResources(t.Context())
 	testutil.NoError(t, err)
-	testutil.NoError(t, stream.Send(&discoveryv3.DeltaDiscoveryRequest{Node: m.xdsNode(), TypeUrl: xdsclient.TypeExtensionConfig, ResourceNamesSubscribe: []string{plugin}}))
+	testutil.NoError(t, stream.Send(&discoveryv3.DeltaDiscoveryRequest{
+		Node: m.xdsNode(), TypeUrl: xdsclient.TypeExtensionConfig, ResourceNamesSubscribe: []string{plugin},
+	}))
 	sent, err := stream.Recv()
 	testutil.NoError(t, err)
-	if len(sent.GetResources()) != 1 || !strings.Contains(string(sent.GetResources()[0].GetResource().GetValue()), registryPassword) {
+	if len(sent.GetResources()) != 1 ||
+		!strings.Contains(string(sent.GetResources()[0].GetResource().GetValue()), registryPassword) {
 		t.Errorf("istiod sends %v", sent)
 	}
 }

@@ -42,7 +42,10 @@ type Image func(pod *Pod, l net.Listener)
 
 // run starts what a pod of the manifests has to run.
 func (m *Mesh) startPod(spec *corev1.Pod, images map[string]Image) error {
-	p := &Pod{Name: spec.Name, Namespace: spec.Namespace, ServiceAccount: spec.Spec.ServiceAccountName, IP: spec.Status.PodIP, Network: spec.Labels[networkLabel], mesh: m, appListeners: map[string]net.Listener{}}
+	p := &Pod{
+		Name: spec.Name, Namespace: spec.Namespace, ServiceAccount: spec.Spec.ServiceAccountName, IP: spec.Status.PodIP,
+		Network: spec.Labels[networkLabel], mesh: m, appListeners: map[string]net.Listener{},
+	}
 	if p.ServiceAccount == "" {
 		p.ServiceAccount = "default"
 	}

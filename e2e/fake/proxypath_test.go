@@ -28,7 +28,8 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 	const services = 24
 	text := pathTestManifests(services)
 	m := Start(t, Options{Manifests: text})
-	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(baseManifests + "\n---\n" + text)}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(baseManifests + "\n---\n" + text)}},
+		manifest.Options{})
 	testutil.NoError(t, err)
 	judge := proxypath.Evaluator{Set: set, PathOptions: pathnorm.Base}
 	decisionCounts := map[string]int{}
@@ -39,9 +40,12 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 			for _, request := range []string{"GET /a", "POST /a", "GET /b", "POST /b", "GET /secret", "GET /class"} {
 				method, path, _ := strings.Cut(request, " ")
 				q := query.Query{
-					Source: "cluster.local/ns/" + pod.Namespace + "/sa/" + pod.ServiceAccount, Method: method, Path: path, Host: fmt.Sprintf("way-%d", i), Port: 80, SourceIP: netip.MustParseAddr(pod.IP),
+					Source: "cluster.local/ns/" + pod.Namespace + "/sa/" + pod.ServiceAccount, Method: method,
+					Path: path, Host: fmt.Sprintf("way-%d", i), Port: 80, SourceIP: netip.MustParseAddr(pod.IP),
 				}
-				result, err := judge.Evaluate(proxypath.Options{TargetOptions: manifest.TargetOptions{For: fmt.Sprintf("Service/default/way-%d", i)}}, &q)
+				result, err := judge.Evaluate(proxypath.Options{
+					TargetOptions: manifest.TargetOptions{For: fmt.Sprintf("Service/default/way-%d", i)},
+				}, &q)
 				testutil.NoError(t, err)
 				if len(result.ProxyResults) != 1 {
 					t.Fatalf("%d ways: %v", len(result.ProxyResults), result.DescribeOutcomes())
@@ -59,9 +63,13 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 					}
 				}
 				m.Do(t, fmt.Sprintf("await %s way-%d:80%s from=%s => %d", method, i, path, client, status))
-				connection := query.Query{TCP: true, Source: "cluster.local/ns/default/sa/waypoint", SourceIP: netip.MustParseAddr(waypointIP), DestinationIP: pathTestPodIP(i), Port: 8080}
+				connection := query.Query{
+					TCP: true, Source: "cluster.local/ns/default/sa/waypoint",
+					SourceIP: netip.MustParseAddr(waypointIP), DestinationIP: pathTestPodIP(i), Port: 8080,
+				}
 				if got := ztunnelAllows(attached, &connection); got != reached {
-					t.Errorf("way-%d: a ztunnel lets the waypoint in: %v, the library %v\nsent: %v", i, got, reached, attached)
+					t.Errorf("way-%d: a ztunnel lets the waypoint in: %v, the library %v\nsent: %v", i, got,
+						reached, attached)
 				}
 			}
 		}
@@ -102,7 +110,8 @@ spec:
   action: DENY
   rules: [{from: [{source: {namespaces: [other]}}]}]
 `)
-	here := strings.NewReplacer("ns/web/sa/front", "ns/default/sa/curl", "[web]", "[other]", "web/front", "other/sleep", "ns/shop/", "ns/default/")
+	here := strings.NewReplacer("ns/web/sa/front", "ns/default/sa/curl", "[web]", "[other]", "web/front", "other/sleep",
+		"ns/shop/", "ns/default/")
 	for i := range services {
 		fmt.Fprintf(&b, `---
 apiVersion: v1
@@ -117,7 +126,8 @@ spec: {serviceAccountName: way, containers: [{name: app, image: echo, ports: [{c
 status: {podIP: %[3]s}
 `, i, i+1, pathTestPodIP(i))
 		for k := range 1 + r.IntN(3) {
-			scope, rules := fmt.Sprintf(`targetRefs: [{kind: Service, group: "", name: way-%d}]`, i), meshgen.RandomRules(r)
+			scope, rules := fmt.Sprintf(`targetRefs: [{kind: Service, group: "", name: way-%d}]`, i),
+				meshgen.RandomRules(r)
 			if r.IntN(5) < 2 {
 				scope = fmt.Sprintf("selector: {matchLabels: {app: way-%d}}", i)
 				for strings.Contains(rules, "ipBlocks") { // the waypoint's address, which manifests do not tell
@@ -128,7 +138,9 @@ status: {podIP: %[3]s}
 			if rules == "" {
 				action = "ALLOW" // istiod takes no DENY without rules
 			}
-			fmt.Fprintf(&b, "---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: way-%d-%d}\nspec:\n  action: %s\n  %s\n  %s\n", i, k, action, scope, here.Replace(rules))
+			fmt.Fprintf(&b,
+				"---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: "+
+					"way-%d-%d}\nspec:\n  action: %s\n  %s\n  %s\n", i, k, action, scope, here.Replace(rules))
 		}
 	}
 	return b.String()
@@ -144,7 +156,8 @@ func (m *Mesh) ztunnelPolicies(pod netip.Addr) []*security.Authorization {
 	names := found[0].GetWorkload().GetAuthorizationPolicies()
 	var out []*security.Authorization
 	for _, p := range env.Policies(nil) {
-		if a := p.Authorization; a.GetScope() != security.Scope_WORKLOAD_SELECTOR || slices.Contains(names, a.GetNamespace()+"/"+a.GetName()) {
+		if a := p.Authorization; a.GetScope() != security.Scope_WORKLOAD_SELECTOR ||
+			slices.Contains(names, a.GetNamespace()+"/"+a.GetName()) {
 			out = append(out, a)
 		}
 	}

@@ -24,7 +24,9 @@ type rateLimitService struct {
 	countByPath map[string]uint32
 }
 
-func (s *rateLimitService) ShouldRateLimit(_ context.Context, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
+func (s *rateLimitService) ShouldRateLimit(
+	_ context.Context, q *servicev3.RateLimitRequest,
+) (*servicev3.RateLimitResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a := &servicev3.RateLimitResponse{OverallCode: servicev3.RateLimitResponse_OK}
@@ -37,7 +39,9 @@ func (s *rateLimitService) ShouldRateLimit(_ context.Context, q *servicev3.RateL
 	return a, nil
 }
 
-func (s *rateLimitService) checkDescriptor(domain string, d *ratelimitv3.RateLimitDescriptor) *servicev3.RateLimitResponse_DescriptorStatus {
+func (s *rateLimitService) checkDescriptor(
+	domain string, d *ratelimitv3.RateLimitDescriptor,
+) *servicev3.RateLimitResponse_DescriptorStatus {
 	status := &servicev3.RateLimitResponse_DescriptorStatus{Code: servicev3.RateLimitResponse_OK}
 	e := d.GetEntries()
 	if domain != "echo-ratelimit" || len(e) != 1 || e[0].GetKey() != "PATH" {
@@ -47,7 +51,9 @@ func (s *rateLimitService) checkDescriptor(domain string, d *ratelimitv3.RateLim
 	if path == "/" {
 		limit = 1
 	}
-	status.CurrentLimit = &servicev3.RateLimitResponse_RateLimit{RequestsPerUnit: limit, Unit: servicev3.RateLimitResponse_RateLimit_MINUTE}
+	status.CurrentLimit = &servicev3.RateLimitResponse_RateLimit{
+		RequestsPerUnit: limit, Unit: servicev3.RateLimitResponse_RateLimit_MINUTE,
+	}
 	if s.countByPath[path] == limit {
 		status.Code = servicev3.RateLimitResponse_OVER_LIMIT
 		return status

@@ -59,7 +59,9 @@ func (x *fixtureRunner) doHTTP(r *requestLine, from *Pod, addr string) (*outcome
 	c := x.http[key]
 	if c == nil || hasKey(r.options, "new") {
 		c = from.HTTPClient(addr, h2)
-		c.Transport.(*http.Transport).TLSClientConfig = &tls.Config{InsecureSkipVerify: true, ServerName: sni} //nolint:gosec // the application's own certificate
+		c.Transport.(*http.Transport).TLSClientConfig = &tls.Config{
+			InsecureSkipVerify: true, ServerName: sni,
+		} //nolint:gosec // the application's own certificate
 		x.http[key] = c
 	}
 	host := r.options["host"]

@@ -72,7 +72,8 @@ func TestBenchmarkServicesMatchIstiod(t *testing.T) {
 	l, err := many.Listener(n)
 	testutil.NoError(t, err)
 
-	theirs, got := unmarshalListener(t, m.receivedResource(xdsclient.TypeListener, "main_internal")), unmarshalListener(t, l.GetResource())
+	theirs, got := unmarshalListener(t, m.receivedResource(xdsclient.TypeListener, "main_internal")),
+		unmarshalListener(t, l.GetResource())
 	chains, ranges := map[string]string{}, map[string]string{}
 	for _, c := range theirs.GetFilterChains() {
 		chains[c.GetName()] = toStableJSON(t, stripNodeSpecifics(t, c))
@@ -89,12 +90,16 @@ func TestBenchmarkServicesMatchIstiod(t *testing.T) {
 		checkSameLines(t, "range of "+c.GetName(), toStableJSON(t, r), ranges[testmesh.ServiceVIP(i).String()])
 
 		cluster := many.Cluster(i)
-		checkSameLines(t, "cluster "+cluster.GetName(), toStableJSON(t, unmarshalAny(t, cluster.GetResource(), &clusterv3.Cluster{})),
-			toStableJSON(t, unmarshalAny(t, m.receivedResource(xdsclient.TypeCluster, cluster.GetName()), &clusterv3.Cluster{})))
+		checkSameLines(t, "cluster "+cluster.GetName(),
+			toStableJSON(t, unmarshalAny(t, cluster.GetResource(), &clusterv3.Cluster{})),
+			toStableJSON(t,
+				unmarshalAny(t, m.receivedResource(xdsclient.TypeCluster, cluster.GetName()), &clusterv3.Cluster{})))
 		e, err := many.Endpoints(i, pod(i))
 		testutil.NoError(t, err)
-		checkSameLines(t, "endpoints "+e.GetName(), toStableJSON(t, unmarshalAny(t, e.GetResource(), &endpointv3.ClusterLoadAssignment{})),
-			toStableJSON(t, unmarshalAny(t, m.receivedResource(xdsclient.TypeEndpoint, e.GetName()), &endpointv3.ClusterLoadAssignment{})))
+		checkSameLines(t, "endpoints "+e.GetName(),
+			toStableJSON(t, unmarshalAny(t, e.GetResource(), &endpointv3.ClusterLoadAssignment{})),
+			toStableJSON(t, unmarshalAny(t, m.receivedResource(xdsclient.TypeEndpoint, e.GetName()),
+				&endpointv3.ClusterLoadAssignment{})))
 	}
 }
 
@@ -159,7 +164,8 @@ func checkSameLines(t *testing.T, name, got, want string) {
 	a, b := strings.Split(got, "\n"), strings.Split(want, "\n")
 	for i := range a {
 		if i >= len(b) || a[i] != b[i] {
-			t.Errorf("%s: line %d is %q, istiod has %q", name, i+1, a[i], strings.Join(b[min(i, len(b)):min(i+1, len(b))], ""))
+			t.Errorf("%s: line %d is %q, istiod has %q", name, i+1, a[i],
+				strings.Join(b[min(i, len(b)):min(i+1, len(b))], ""))
 			return
 		}
 	}

@@ -56,7 +56,9 @@ func TestGRPCInterop(t *testing.T) {
 	}}})
 	for _, addr := range []string{"10.96.0.50:80", "10.96.0.50:81"} {
 		conn, err := grpc.NewClient("passthrough:///interop", grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return m.Client("sleep").OpenTunnel(ctx, addr) }))
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+				return m.Client("sleep").OpenTunnel(ctx, addr)
+			}))
 		testutil.NoError(t, err)
 		ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 		c := testgrpc.NewTestServiceClient(conn)
@@ -91,10 +93,13 @@ func checkSleepingServerTimeout(ctx context.Context, t *testing.T, c testgrpc.Te
 	defer cancel()
 	stream, err := c.FullDuplexCall(ctx)
 	if err == nil {
-		_ = stream.Send(&testgrpc.StreamingOutputCallRequest{Payload: interop.ClientNewPayload(testgrpc.PayloadType_COMPRESSABLE, 27182)}) // Recv tells why
+		_ = stream.Send(&testgrpc.StreamingOutputCallRequest{
+			Payload: interop.ClientNewPayload(testgrpc.PayloadType_COMPRESSABLE, 27182),
+		}) // Recv tells why
 		_, err = stream.Recv()
 	}
-	late := status.Code(err) == codes.Unavailable && strings.HasSuffix(err.Error(), "reset reason: remote reset") && time.Now().After(deadline)
+	late := status.Code(err) == codes.Unavailable && strings.HasSuffix(err.Error(), "reset reason: remote reset") &&
+		time.Now().After(deadline)
 	if status.Code(err) != codes.DeadlineExceeded && !late {
 		t.Errorf("a server that sleeps beyond the deadline: %v", err)
 	}
@@ -228,7 +233,8 @@ func TestWebSockets(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 50 {
 		wg.Go(func() {
-			c, _, err := p.DialWebSocket(t.Context(), "10.96.0.10:80", "echo", "/chat") //nolint:bodyclose // it is the WebSocket's
+			c, _, err := p.DialWebSocket(t.Context(), "10.96.0.10:80", "echo",
+				"/chat") //nolint:bodyclose // it is the WebSocket's
 			if err != nil {
 				t.Error(err)
 				return

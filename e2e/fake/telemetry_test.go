@@ -82,22 +82,29 @@ func TestAccessLog(t *testing.T) {
 		}
 	}
 	both := map[string]string{
-		"start_time": `\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z`, "protocol": `HTTP/1\.1`, "authority": "echo-v1", "user_agent": "telemetry-test",
-		"downstream_local_address": `10\.96\.0\.11:80`, "downstream_remote_address": `10\.244\.1\.1:\d+`, "duration": `\d+`,
+		"start_time": `\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z`, "protocol": `HTTP/1\.1`, "authority": "echo-v1",
+		"user_agent":               "telemetry-test",
+		"downstream_local_address": `10\.96\.0\.11:80`, "downstream_remote_address": `10\.244\.1\.1:\d+`,
+		"duration":       `\d+`,
 		"bytes_received": "0", "x_forwarded_for": "", "requested_server_name": "", "connection_termination_details": "",
 		"upstream_transport_failure_reason": "",
 	}
 	allowed := maps.Clone(both)
 	maps.Copy(allowed, map[string]string{
-		"method": "GET", "path": `/hello\?x=y`, "response_code": "200", "response_flags": "-|", "response_code_details": "via_upstream",
-		"bytes_sent": fmt.Sprint(len("hello from echo-v1\n")), "upstream_service_time": `\d+`, "route_name": "default",
-		"upstream_cluster": `inbound-vip\|80\|http\|echo-v1\.default\.svc\.cluster\.local;?`, "upstream_host": `.*10\.244\.0\.2:8080.*`,
+		"method": "GET", "path": `/hello\?x=y`, "response_code": "200", "response_flags": "-|",
+		"response_code_details": "via_upstream",
+		"bytes_sent":            fmt.Sprint(len("hello from echo-v1\n")), "upstream_service_time": `\d+`,
+		"route_name":       "default",
+		"upstream_cluster": `inbound-vip\|80\|http\|echo-v1\.default\.svc\.cluster\.local;?`,
+		"upstream_host":    `.*10\.244\.0\.2:8080.*`,
 	})
 	check("log-allowed", allowed)
 	denied := maps.Clone(both)
 	maps.Copy(denied, map[string]string{
-		"method": "POST", "path": "/hello", "response_code": "403", "response_flags": "-|", "bytes_sent": fmt.Sprint(len("RBAC: access denied")),
-		"response_code_details": `rbac_access_denied_matched_policy\[none\]`, "upstream_host": "", "upstream_service_time": "",
+		"method": "POST", "path": "/hello", "response_code": "403", "response_flags": "-|",
+		"bytes_sent":            fmt.Sprint(len("RBAC: access denied")),
+		"response_code_details": `rbac_access_denied_matched_policy\[none\]`, "upstream_host": "",
+		"upstream_service_time": "",
 	})
 	check("log-denied", denied)
 
@@ -164,17 +171,21 @@ func TestMetrics(t *testing.T) {
 	testutil.NoError(t, conn.Close())
 
 	common := map[string]string{
-		"reporter": "waypoint", "source_workload": "sleep", "source_workload_namespace": "default", "source_app": "sleep",
-		"source_version": "v7", "source_canonical_service": "sleep", "source_canonical_revision": "v7", "source_cluster": "Kubernetes",
+		"reporter": "waypoint", "source_workload": "sleep", "source_workload_namespace": "default",
+		"source_app":     "sleep",
+		"source_version": "v7", "source_canonical_service": "sleep", "source_canonical_revision": "v7",
+		"source_cluster":      "Kubernetes",
 		"source_principal":    "spiffe://cluster.local/ns/default/sa/sleep",
 		"destination_service": "echo-v1.default.svc.cluster.local", "destination_service_name": "echo-v1",
 		"destination_service_namespace": "default", "request_protocol": "http", "response_flags": "-",
 		"connection_security_policy": "mutual_tls", "grpc_response_status": "",
 	}
 	served := maps.Clone(common)
-	maps.Copy(served, map[string]string{"response_code": "200", "destination_workload": "echo-v1", "destination_workload_namespace": "default",
-		"destination_app": "echo", "destination_version": "v1", "destination_canonical_service": "echo", "destination_canonical_revision": "v1",
-		"destination_cluster": "Kubernetes", "": "3"})
+	maps.Copy(served, map[string]string{"response_code": "200", "destination_workload": "echo-v1",
+		"destination_workload_namespace": "default",
+		"destination_app":                "echo", "destination_version": "v1", "destination_canonical_service": "echo",
+		"destination_canonical_revision": "v1",
+		"destination_cluster":            "Kubernetes", "": "3"})
 	denied := maps.Clone(common)
 	maps.Copy(denied, map[string]string{"response_code": "403", "destination_workload": "unknown", "": "1"})
 	for name, want := range map[string]map[string]string{"served": served, "denied": denied} {
@@ -196,14 +207,20 @@ func TestMetrics(t *testing.T) {
 		})
 	}
 	Eventually(t, "TCP", func() error {
-		for _, name := range []string{"istio_tcp_connections_opened_total", "istio_tcp_connections_closed_total", "istio_tcp_received_bytes_total", "istio_tcp_sent_bytes_total"} {
+		for _, name := range []string{
+			"istio_tcp_connections_opened_total", "istio_tcp_connections_closed_total",
+			"istio_tcp_received_bytes_total", "istio_tcp_sent_bytes_total",
+		} {
 			samples := m.metricSamples(name)
 			if len(samples) != 1 {
 				return fmt.Errorf("%s: %v", name, samples)
 			}
 			s := samples[0]
 			want := map[string]string{"reporter": "waypoint", "source_workload": "curl", "request_protocol": "tcp",
-				"destination_service": "echo.default.svc.cluster.local", "": map[string]string{"istio_tcp_received_bytes_total": "10", "istio_tcp_sent_bytes_total": "18"}[name]}
+				"destination_service": "echo.default.svc.cluster.local",
+				"": map[string]string{
+					"istio_tcp_received_bytes_total": "10", "istio_tcp_sent_bytes_total": "18",
+				}[name]}
 			if want[""] == "" {
 				want[""] = "1"
 			}
@@ -264,7 +281,9 @@ spec:
 	if _, has := one["source_app"]; has || one["team"] != "blue" {
 		t.Errorf("echo-v1: %v", one)
 	}
-	for label, want := range map[string]string{"request_host": "host.example", "caller": "sleep", "version": "unknown", "source_version": "good"} {
+	for label, want := range map[string]string{
+		"request_host": "host.example", "caller": "sleep", "version": "unknown", "source_version": "good",
+	} {
 		if one[label] != want {
 			t.Errorf("echo-v1: %s is %q, want %q", label, one[label], want)
 		}

@@ -36,7 +36,9 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 			continue
 		}
 		policies = append(policies, p)
-		fmt.Fprintf(&text, "---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: %s, namespace: shop}\nspec:\n  %s\n", p.Name, strings.ReplaceAll(spec, "\n", "\n  "))
+		fmt.Fprintf(&text,
+			"---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: %s, namespace: "+
+				"shop}\nspec:\n  %s\n", p.Name, strings.ReplaceAll(spec, "\n", "\n  "))
 	}
 	if len(policies) < n/2 {
 		t.Fatalf("%d of %d policies are valid", len(policies), n)
@@ -47,7 +49,8 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 	}
 	i := newIstiod(t, m, "")
 	sent := map[string]*security.Authorization{}
-	for end := time.Now().Add(30 * time.Second); len(sent) < len(policies) && time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(30 * time.Second); len(sent) < len(policies) &&
+		time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		for _, p := range i.discovery.Env().Policies(nil) {
 			sent[p.Authorization.GetName()] = p.Authorization
 		}
@@ -59,7 +62,9 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 		if a == nil {
 			t.Fatalf("istiod sends no %s: %v", p.Name, p.Spec)
 		}
-		target := istio.Target{Workload: &istio.Workload{Namespace: "shop", Labels: map[string]string{"app": "cart"}, Mode: istio.Ambient}}
+		target := istio.Target{
+			Workload: &istio.Workload{Namespace: "shop", Labels: map[string]string{"app": "cart"}, Mode: istio.Ambient},
+		}
 		rules, err := istio.Compile(policies[k:k+1], target)
 		if err != nil {
 			t.Fatal(err)
@@ -89,10 +94,15 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 
 func sampleConnections() []query.Query {
 	var out []query.Query
-	for _, source := range []string{"", "cluster.local/ns/web/sa/front", "cluster.local/ns/shop/sa/waypoint", "old/ns/web/sa/front"} {
+	for _, source := range []string{
+		"", "cluster.local/ns/web/sa/front", "cluster.local/ns/shop/sa/waypoint", "old/ns/web/sa/front",
+	} {
 		for _, port := range []uint16{80, 8080} {
 			for _, ip := range []string{"10.1.2.3", "192.0.2.7"} {
-				out = append(out, query.Query{TCP: true, Source: source, Port: port, SourceIP: netip.MustParseAddr(ip), DestinationIP: netip.MustParseAddr("10.9.9.9")})
+				out = append(out, query.Query{
+					TCP: true, Source: source, Port: port, SourceIP: netip.MustParseAddr(ip),
+					DestinationIP: netip.MustParseAddr("10.9.9.9"),
+				})
 			}
 		}
 	}
@@ -105,23 +115,32 @@ func randomPolicySpec(r *rand.Rand) string {
 	some := func(fields ...string) string {
 		var out []string
 		for range 1 + r.IntN(2) {
-			if f := pick(fields...); !slices.ContainsFunc(out, func(o string) bool { return strings.SplitN(o, ":", 2)[0] == strings.SplitN(f, ":", 2)[0] }) {
+			if f := pick(fields...); !slices.ContainsFunc(out, func(o string) bool {
+				return strings.SplitN(o, ":", 2)[0] == strings.SplitN(f, ":", 2)[0]
+			}) {
 				out = append(out, f)
 			}
 		}
 		return "{" + strings.Join(out, ", ") + "}"
 	}
 	source := func() string {
-		return "{source: " + some("principals: [cluster.local/ns/web/sa/front]", `principals: ["*"]`, `principals: ["cluster.local/ns/web/*"]`, `principals: ["*/sa/front"]`, `notPrincipals: ["*"]`,
-			"notPrincipals: [cluster.local/ns/shop/sa/waypoint]", "namespaces: [web]", `namespaces: ["we*"]`, "notNamespaces: [web]", "serviceAccounts: [web/front]", "serviceAccounts: [waypoint]",
-			"notServiceAccounts: [web/front]", "ipBlocks: [10.0.0.0/8]", "notIpBlocks: [10.1.2.3]", `requestPrincipals: ["*"]`, "remoteIpBlocks: [10.0.0.0/8]", "trustDomains: [old]") + "}"
+		return "{source: " + some("principals: [cluster.local/ns/web/sa/front]", `principals: ["*"]`,
+			`principals: ["cluster.local/ns/web/*"]`, `principals: ["*/sa/front"]`, `notPrincipals: ["*"]`,
+			"notPrincipals: [cluster.local/ns/shop/sa/waypoint]", "namespaces: [web]", `namespaces: ["we*"]`,
+			"notNamespaces: [web]", "serviceAccounts: [web/front]", "serviceAccounts: [waypoint]",
+			"notServiceAccounts: [web/front]", "ipBlocks: [10.0.0.0/8]", "notIpBlocks: [10.1.2.3]",
+			`requestPrincipals: ["*"]`, "remoteIpBlocks: [10.0.0.0/8]", "trustDomains: [old]") + "}"
 	}
 	operation := func() string {
-		return "{operation: " + some(`ports: ["80"]`, `notPorts: ["80"]`, "methods: [GET]", `paths: ["/a"]`, "notHosts: [a.example]") + "}"
+		return "{operation: " +
+			some(`ports: ["80"]`, `notPorts: ["80"]`, "methods: [GET]", `paths: ["/a"]`, "notHosts: [a.example]") + "}"
 	}
 	condition := func() string {
-		return pick("{key: source.namespace, values: [web]}", "{key: source.principal, notValues: [cluster.local/ns/web/sa/front]}", "{key: source.ip, values: [10.0.0.0/8]}", `{key: destination.port, values: ["8080"]}`,
-			"{key: destination.ip, values: [10.9.0.0/16]}", `{key: "request.headers[x]", values: [a]}`, "{key: connection.sni, values: [a]}", "{key: source.serviceAccount, values: [web/front]}")
+		return pick("{key: source.namespace, values: [web]}",
+			"{key: source.principal, notValues: [cluster.local/ns/web/sa/front]}",
+			"{key: source.ip, values: [10.0.0.0/8]}", `{key: destination.port, values: ["8080"]}`,
+			"{key: destination.ip, values: [10.9.0.0/16]}", `{key: "request.headers[x]", values: [a]}`,
+			"{key: connection.sni, values: [a]}", "{key: source.serviceAccount, values: [web/front]}")
 	}
 	var b strings.Builder
 	action, rules := pick("ALLOW", "DENY"), r.IntN(3)
@@ -158,7 +177,8 @@ func randomPolicySpec(r *rand.Rand) string {
 func ztunnelMatches(a *security.Authorization, q *query.Query) bool {
 	return slices.ContainsFunc(a.GetGroups(), func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.GetRules(), func(clause *security.Rules) bool {
-			return len(clause.GetMatches()) > 0 && !slices.ContainsFunc(clause.GetMatches(), func(m *security.Match) bool { return connectionMatches(m, q) })
+			return len(clause.GetMatches()) > 0 && !slices.ContainsFunc(clause.GetMatches(),
+				func(m *security.Match) bool { return connectionMatches(m, q) })
 		})
 	})
 }
@@ -186,12 +206,20 @@ func connectionMatches(m *security.Match, q *query.Query) bool {
 		return q.Source != "" && s.GetNamespace() == namespace && s.GetServiceAccount() == account
 	}
 	port := uint32(q.Port)
-	add(len(m.GetPrincipals()), len(m.GetNotPrincipals()), slices.ContainsFunc(m.GetPrincipals(), principal), slices.ContainsFunc(m.GetNotPrincipals(), principal))
-	add(len(m.GetNamespaces()), len(m.GetNotNamespaces()), slices.ContainsFunc(m.GetNamespaces(), inNamespace), slices.ContainsFunc(m.GetNotNamespaces(), inNamespace))
-	add(len(m.GetServiceAccounts()), len(m.GetNotServiceAccounts()), slices.ContainsFunc(m.GetServiceAccounts(), isAccount), slices.ContainsFunc(m.GetNotServiceAccounts(), isAccount))
-	add(len(m.GetSourceIps()), len(m.GetNotSourceIps()), slices.ContainsFunc(m.GetSourceIps(), address(q.SourceIP)), slices.ContainsFunc(m.GetNotSourceIps(), address(q.SourceIP)))
-	add(len(m.GetDestinationIps()), len(m.GetNotDestinationIps()), slices.ContainsFunc(m.GetDestinationIps(), address(q.DestinationIP)), slices.ContainsFunc(m.GetNotDestinationIps(), address(q.DestinationIP)))
-	add(len(m.GetDestinationPorts()), len(m.GetNotDestinationPorts()), slices.Contains(m.GetDestinationPorts(), port), slices.Contains(m.GetNotDestinationPorts(), port))
+	add(len(m.GetPrincipals()), len(m.GetNotPrincipals()), slices.ContainsFunc(m.GetPrincipals(), principal),
+		slices.ContainsFunc(m.GetNotPrincipals(), principal))
+	add(len(m.GetNamespaces()), len(m.GetNotNamespaces()), slices.ContainsFunc(m.GetNamespaces(), inNamespace),
+		slices.ContainsFunc(m.GetNotNamespaces(), inNamespace))
+	add(len(m.GetServiceAccounts()), len(m.GetNotServiceAccounts()),
+		slices.ContainsFunc(m.GetServiceAccounts(), isAccount),
+		slices.ContainsFunc(m.GetNotServiceAccounts(), isAccount))
+	add(len(m.GetSourceIps()), len(m.GetNotSourceIps()), slices.ContainsFunc(m.GetSourceIps(), address(q.SourceIP)),
+		slices.ContainsFunc(m.GetNotSourceIps(), address(q.SourceIP)))
+	add(len(m.GetDestinationIps()), len(m.GetNotDestinationIps()),
+		slices.ContainsFunc(m.GetDestinationIps(), address(q.DestinationIP)),
+		slices.ContainsFunc(m.GetNotDestinationIps(), address(q.DestinationIP)))
+	add(len(m.GetDestinationPorts()), len(m.GetNotDestinationPorts()), slices.Contains(m.GetDestinationPorts(), port),
+		slices.Contains(m.GetNotDestinationPorts(), port))
 	return ok && !empty
 }
 

@@ -15,10 +15,12 @@ import (
 
 func init() {
 	parties["client"] = party{scenarios: map[string]scenario{
-		"TLS handshake":            clientConnScenario(onConnect),
-		"connection":               clientConnScenario(onNextData),
-		"request headers":          partialRequestScenario("GET / HTTP/1.1\r\nHost: neighbour\r\nX: ", "y\r\n\r\n", "y\x00\r\n\r\n"),
-		"request body":             partialRequestScenario("POST / HTTP/1.1\r\nHost: neighbour\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n", "0\r\n\r\n", "zz\r\n"),
+		"TLS handshake": clientConnScenario(onConnect),
+		"connection":    clientConnScenario(onNextData),
+		"request headers": partialRequestScenario("GET / HTTP/1.1\r\nHost: neighbour\r\nX: ", "y\r\n\r\n",
+			"y\x00\r\n\r\n"),
+		"request body": partialRequestScenario("POST / HTTP/1.1\r\nHost: "+
+			"neighbour\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n", "0\r\n\r\n", "zz\r\n"),
 		"reading a large response": runResponseReadScenario,
 	}}
 }
@@ -77,7 +79,9 @@ func partialRequestScenario(prefix, rest, invalid string) scenario {
 // hear waits for an answer in a tunnel.
 func awaitResponse(c net.Conn, timeout time.Duration) outcome {
 	began, got := time.Now(), make(chan string, 1)
-	go func() { got <- classifyResponse(http.ReadResponse(bufio.NewReader(c), nil)) }() //nolint:bodyclose // answer does
+	go func() {
+		got <- classifyResponse(http.ReadResponse(bufio.NewReader(c), nil))
+	}() //nolint:bodyclose // answer does
 	select {
 	case result := <-got:
 		return outcome{result, time.Since(began)}

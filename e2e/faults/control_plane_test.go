@@ -22,8 +22,9 @@ func init() {
 			"first configuration": startupScenario(envOptions{}, func(s *testEnv) *faultRelay { return s.istiodRelay }),
 		}},
 		"CA": {envOptions: shortLivedCertOptions, scenarios: map[string]scenario{
-			"certificate":       runCertRenewalScenario,
-			"first certificate": startupScenario(shortLivedCertOptions, func(s *testEnv) *faultRelay { return s.caRelay }),
+			"certificate": runCertRenewalScenario,
+			"first certificate": startupScenario(shortLivedCertOptions,
+				func(s *testEnv) *faultRelay { return s.caRelay }),
 		}},
 		"JWKS": {scenarios: map[string]scenario{"first keys": runFirstJWKSFetchScenario}},
 	})
@@ -53,7 +54,8 @@ func runConfigPushScenario(t *testing.T, _ *testEnv, fault string) outcome {
 	without, with := s.endpointResources("pod")
 	_, err := s.control.Push([]*discoveryv3.Resource{without})
 	testutil.NoError(t, err)
-	for began := time.Now(); sendRequest(s.clients, "pod", "/", recoveryTimeout).result != "503"; time.Sleep(20 * time.Millisecond) {
+	for began := time.Now(); sendRequest(s.clients, "pod", "/",
+		recoveryTimeout).result != "503"; time.Sleep(20 * time.Millisecond) {
 		if time.Since(began) > recoveryTimeout {
 			t.Fatal("a service without a pod goes on answering")
 		}

@@ -38,12 +38,17 @@ var podSpecs = map[string]struct {
 	number, port int
 	run          func(net.Listener) error
 }{
-	"neighbour": {1, ztun.HBONEPort, nil}, "pod": {2, ztun.HBONEPort, nil}, "bare": {3, 80, serveApp}, "session": {4, ztun.HBONEPort, serveEcho},
+	"neighbour": {1, ztun.HBONEPort, nil}, "pod": {2, ztun.HBONEPort, nil}, "bare": {3, 80, serveApp},
+	"session": {4, ztun.HBONEPort, serveEcho},
 	"limited": {5, ztun.HBONEPort, nil}, "asks-grpc": {6, ztun.HBONEPort, nil}, "asks-http": {7, ztun.HBONEPort, nil},
-	"authz-grpc": {8, 9000, serveGRPCAuthz}, "authz-http": {9, 8000, serveHTTPAuthz}, "tokens": {10, ztun.HBONEPort, nil}, "keys": {11, 8000, serveJWKS},
-	"traced-zipkin": {12, ztun.HBONEPort, nil}, "traced-otlp": {13, ztun.HBONEPort, nil}, "logged": {14, ztun.HBONEPort, nil},
-	"zipkin": {15, 9411, serveHTTPCollector}, "otlp": {16, 4317, serveGRPCCollector}, "log-service": {17, 9000, serveGRPCCollector},
-	"log-full": {18, ztun.HBONEPort, nil}, "log-unread": {19, ztun.HBONEPort, nil}, "long": {20, ztun.HBONEPort, nil},
+	"authz-grpc": {8, 9000, serveGRPCAuthz}, "authz-http": {9, 8000, serveHTTPAuthz},
+	"tokens": {10, ztun.HBONEPort, nil}, "keys": {11, 8000, serveJWKS},
+	"traced-zipkin": {12, ztun.HBONEPort, nil}, "traced-otlp": {13, ztun.HBONEPort, nil},
+	"logged": {14, ztun.HBONEPort, nil},
+	"zipkin": {15, 9411, serveHTTPCollector}, "otlp": {16, 4317, serveGRPCCollector},
+	"log-service": {17, 9000, serveGRPCCollector},
+	"log-full":    {18, ztun.HBONEPort, nil}, "log-unread": {19, ztun.HBONEPort, nil},
+	"long":      {20, ztun.HBONEPort, nil},
 	"long-bare": {21, 80, serveApp}, "asked-bare": {22, 80, serveApp}, "asked": {23, ztun.HBONEPort, nil},
 }
 
@@ -82,7 +87,8 @@ func startEnv(t *testing.T, o envOptions) *testEnv {
 	network := newNetwork()
 	s := &testEnv{t: t, ca: ca, address: network + ".200:15008", podRelays: map[string]*faultRelay{}}
 	s.resources = &testmesh.Resources{}
-	testutil.NoError(t, json.Unmarshal([]byte(strings.NewReplacer(append(o.replacements, "10.62.0.", network+".", "0.0.0.0", network+".200")...).Replace(meshConfigJSON)), s.resources))
+	testutil.NoError(t, json.Unmarshal([]byte(strings.NewReplacer(append(o.replacements, "10.62.0.", network+".",
+		"0.0.0.0", network+".200")...).Replace(meshConfigJSON)), s.resources))
 	s.control, err = testmesh.NewControlPlane(s.resources, nil)
 	testutil.NoError(t, err)
 	t.Cleanup(s.control.Close)
@@ -95,7 +101,10 @@ func startEnv(t *testing.T, o envOptions) *testEnv {
 	if o.beforeStart != nil {
 		o.beforeStart(s)
 	}
-	setup := proxyproc.Setup{RootPEM: ca.RootPEM, ControlPlane: s.control, DiscoveryAddress: s.istiodRelay.addr, Stdout: o.stdout, LogLevel: "info", Env: o.env}
+	setup := proxyproc.Setup{
+		RootPEM: ca.RootPEM, ControlPlane: s.control, DiscoveryAddress: s.istiodRelay.addr, Stdout: o.stdout,
+		LogLevel: "info", Env: o.env,
+	}
 	if o.useCA {
 		_, port, err := net.SplitHostPort(s.caRelay.addr)
 		testutil.NoError(t, err)
@@ -157,12 +166,14 @@ func (s *testEnv) startPod(name, network, appAddr string) {
 	}
 	target := appAddr
 	if p.port == ztun.HBONEPort {
-		server := &ztun.Server{IP: ip, Identity: s.issueIdentity("default"), Dial: func(ctx context.Context, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", appAddr)
-		}}
+		server := &ztun.Server{IP: ip, Identity: s.issueIdentity("default"),
+			Dial: func(ctx context.Context, _ string) (net.Conn, error) {
+				return new(net.Dialer).DialContext(ctx, "tcp", appAddr)
+			}}
 		target = startServer(s.t, server.Serve)
 	}
-	s.podRelays[name] = s.startRelay(netip.AddrPortFrom(netip.MustParseAddr(ip), uint16(p.port)).String(), tcpDialer(target)) //nolint:gosec // a port
+	s.podRelays[name] = s.startRelay(netip.AddrPortFrom(netip.MustParseAddr(ip), uint16(p.port)).String(),
+		tcpDialer(target)) //nolint:gosec // a port
 }
 
 func (s *testEnv) issueIdentity(account string) *ztun.Identity {
@@ -262,5 +273,7 @@ type allowAllAuthzServer struct {
 }
 
 func (allowAllAuthzServer) Check(context.Context, *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
-	return &servicev3.CheckResponse{HttpResponse: &servicev3.CheckResponse_OkResponse{OkResponse: &servicev3.OkHttpResponse{}}}, nil
+	return &servicev3.CheckResponse{
+		HttpResponse: &servicev3.CheckResponse_OkResponse{OkResponse: &servicev3.OkHttpResponse{}},
+	}, nil
 }

@@ -21,7 +21,8 @@ func TestFileDescriptorExhaustion(t *testing.T) {
 	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
 	limitedBinary := filepath.Join(t.TempDir(), "waypoint")
-	testutil.NoError(t, os.WriteFile(limitedBinary, []byte("#!/bin/sh\nulimit -n 160\nexec "+binary+" \"$@\"\n"), 0o700))
+	testutil.NoError(t,
+		os.WriteFile(limitedBinary, []byte("#!/bin/sh\nulimit -n 160\nexec "+binary+" \"$@\"\n"), 0o700))
 	network := portalloc.Network(t)
 	proxy := startWaypoint(t, limitedBinary, network, nil)
 
@@ -50,7 +51,8 @@ func TestFileDescriptorExhaustion(t *testing.T) {
 			t.Fatalf("the admin port: %v", err)
 		}
 	}
-	for log := ""; !strings.Contains(log, "out of file descriptors") || !strings.Contains(log, "limit=160"); log = proxy.Log() {
+	for log := ""; !strings.Contains(log, "out of file descriptors") ||
+		!strings.Contains(log, "limit=160"); log = proxy.Log() {
 		if ctx.Err() != nil {
 			t.Fatalf("the log does not name the limit:\n%s", log)
 		}

@@ -54,7 +54,9 @@ func runLogFileScenario(t *testing.T, _ *testEnv, fault string) outcome {
 	service := map[string]string{faultRefused: "log-full", faultSilence: "log-unread"}[fault]
 	pipe := filepath.Join(t.TempDir(), "log")
 	testutil.NoError(t, unix.Mkfifo(pipe, 0o600))
-	s := startEnv(t, envOptions{pods: []string{service}, replacements: []string{`"/no/such/directory/log"`, `"` + pipe + `"`}})
+	s := startEnv(t, envOptions{
+		pods: []string{service}, replacements: []string{`"/no/such/directory/log"`, `"` + pipe + `"`},
+	})
 	return sendRequest(s.clients, service, "/", clientTimeout)
 }
 

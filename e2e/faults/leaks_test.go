@@ -99,11 +99,13 @@ func (s *testEnv) checkNoLeaks(t *testing.T, before resourceUsage) {
 		}
 	}
 	for range 3 { // what is under way for a moment does not count
-		if now = s.idleUsage(t); now.goroutines <= before.goroutines && now.descriptors <= before.descriptors && now.memory <= before.memory+maxMemoryGrowth {
+		if now = s.idleUsage(t); now.goroutines <= before.goroutines && now.descriptors <= before.descriptors &&
+			now.memory <= before.memory+maxMemoryGrowth {
 			break
 		}
 	}
-	t.Logf("before: %d goroutines, %d descriptors, %d KiB; after: %d, %d, %d", before.goroutines, before.descriptors, before.memory>>10,
+	t.Logf("before: %d goroutines, %d descriptors, %d KiB; after: %d, %d, %d", before.goroutines, before.descriptors,
+		before.memory>>10,
 		now.goroutines, now.descriptors, now.memory>>10)
 	if now.goroutines > before.goroutines {
 		var more []string
@@ -112,7 +114,8 @@ func (s *testEnv) checkNoLeaks(t *testing.T, before resourceUsage) {
 				more = append(more, fmt.Sprintf("%d more:\n%s", n, where))
 			}
 		}
-		t.Errorf("%d goroutines are left of %d before:\n%s", now.goroutines, before.goroutines, strings.Join(more, "\n"))
+		t.Errorf("%d goroutines are left of %d before:\n%s", now.goroutines, before.goroutines,
+			strings.Join(more, "\n"))
 	}
 	if now.descriptors > before.descriptors {
 		t.Errorf("%d descriptors are left of %d before", now.descriptors, before.descriptors)

@@ -60,7 +60,8 @@ func readMatrix(t *testing.T) (cells []matrixRow) {
 		for place := range all.scenarios {
 			for _, fault := range allFaults {
 				if key := partyName + ": " + place + ": " + fault; rowCounts[key] != 1 {
-					t.Errorf("cells.md has %d rows for %s, want one: what comes of it, or why there is none", rowCounts[key], key)
+					t.Errorf("cells.md has %d rows for %s, want one: what comes of it, or why there is none",
+						rowCounts[key], key)
 				}
 			}
 		}
@@ -92,7 +93,8 @@ func parseElapsedRange(text string) (from, to time.Duration, err error) {
 // check says what of an outcome is not as the cell promises. busy is what the machine may have added to the time.
 func (c matrixRow) check(o outcome, busy time.Duration) error {
 	if o.result != c.wantResult || o.elapsed < c.minElapsed || o.elapsed > c.maxElapsed+busy {
-		return fmt.Errorf("a client gets %s after %s; want %s after %s to %s", o.result, o.elapsed.Round(time.Millisecond), c.wantResult, c.minElapsed, c.maxElapsed)
+		return fmt.Errorf("a client gets %s after %s; want %s after %s to %s", o.result,
+			o.elapsed.Round(time.Millisecond), c.wantResult, c.minElapsed, c.maxElapsed)
 	}
 	return nil
 }

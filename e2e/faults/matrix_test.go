@@ -90,7 +90,8 @@ func (s *testEnv) startNeighborTraffic() func(t *testing.T) {
 		wg.Wait()
 		t.Logf("neighbours made %d requests; the slowest took %s", requests, slowest.Round(time.Millisecond))
 		if len(failures) > 0 || requests == 0 {
-			t.Errorf("of %d requests of neighbours, %d failed: %q", requests, len(failures), failures[:min(len(failures), 5)])
+			t.Errorf("of %d requests of neighbours, %d failed: %q", requests, len(failures),
+				failures[:min(len(failures), 5)])
 		}
 		if busy := machineLoad.maxDelaySince(first); slowest > immediateLimit+busy {
 			t.Errorf("a neighbour waited for %s on a machine that held others up for %s", slowest, busy)

@@ -23,22 +23,29 @@ type party struct {
 
 // parties are those of cells.md.
 var parties = map[string]party{
-	"endpoint": {envOptions: envOptions{pods: []string{"pod", "asked", "limited", "long", "session"}}, scenarios: map[string]scenario{
-		"connection":    podFaultScenario("pod", "pod", "/", onConnect),
-		"response":      runResponseScenario,
-		"response body": podFaultScenario("long", "long", "/long", midBody),
-		"TCP session":   runTCPSessionScenario,
-	}},
-	"endpoint outside of the mesh": {envOptions: envOptions{pods: []string{"bare", "asked-bare", "long-bare"}}, scenarios: map[string]scenario{
-		"connection":    podFaultScenario("bare", "bare", "/", onConnect),
-		"response":      podFaultScenario("asked-bare", "asked-bare", "/", onNextData),
-		"response body": podFaultScenario("long-bare", "long-bare", "/long", midBody),
-	}},
-	"authorization service": {envOptions: envOptions{pods: []string{"asks-grpc", "authz-grpc", "asks-http", "authz-http"}}, scenarios: map[string]scenario{
-		"check over gRPC": podFaultScenario("authz-grpc", "asks-grpc", "/", onNextData),
-		"check over HTTP": podFaultScenario("authz-http", "asks-http", "/", onNextData),
-	}},
-	"collector": {envOptions: envOptions{pods: []string{"traced-zipkin", "zipkin", "traced-otlp", "otlp", "logged", "log-service"}}, scenarios: map[string]scenario{
+	"endpoint": {envOptions: envOptions{pods: []string{"pod", "asked", "limited", "long", "session"}},
+		scenarios: map[string]scenario{
+			"connection":    podFaultScenario("pod", "pod", "/", onConnect),
+			"response":      runResponseScenario,
+			"response body": podFaultScenario("long", "long", "/long", midBody),
+			"TCP session":   runTCPSessionScenario,
+		}},
+	"endpoint outside of the mesh": {envOptions: envOptions{pods: []string{"bare", "asked-bare", "long-bare"}},
+		scenarios: map[string]scenario{
+			"connection":    podFaultScenario("bare", "bare", "/", onConnect),
+			"response":      podFaultScenario("asked-bare", "asked-bare", "/", onNextData),
+			"response body": podFaultScenario("long-bare", "long-bare", "/long", midBody),
+		}},
+	"authorization service": {
+		envOptions: envOptions{pods: []string{"asks-grpc", "authz-grpc", "asks-http", "authz-http"}},
+		scenarios: map[string]scenario{
+			"check over gRPC": podFaultScenario("authz-grpc", "asks-grpc", "/", onNextData),
+			"check over HTTP": podFaultScenario("authz-http", "asks-http", "/", onNextData),
+		},
+	},
+	"collector": {envOptions: envOptions{
+		pods: []string{"traced-zipkin", "zipkin", "traced-otlp", "otlp", "logged", "log-service"},
+	}, scenarios: map[string]scenario{
 		"spans, to Zipkin": collectorScenario("zipkin", "traced-zipkin"),
 		"spans, over OTLP": collectorScenario("otlp", "traced-otlp"),
 		"access logs":      collectorScenario("log-service", "logged"),

@@ -159,7 +159,8 @@ func (r *faultRelay) endFault() error {
 	r.mu.Lock()
 	t := r.fault
 	r.fault = nil
-	reopen := t != nil && t.timing == onConnect && (t.kind == faultRefused || t.kind == faultSilence && !r.frontsWaypoint)
+	reopen := t != nil && t.timing == onConnect &&
+		(t.kind == faultRefused || t.kind == faultSilence && !r.frontsWaypoint)
 	r.mu.Unlock()
 	if t != nil {
 		close(t.ended)
@@ -299,7 +300,8 @@ func listenWithFullBacklog(addr string) (*fullBacklogListener, error) {
 	}
 	d := &fullBacklogListener{fd: fd}
 	to := &unix.SockaddrInet4{Port: at.Port, Addr: [4]byte(at.IP.To4())}
-	if err := errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, to), unix.Listen(fd, 0)); err != nil {
+	if err := errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, to),
+		unix.Listen(fd, 0)); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	for range 10 {

@@ -44,7 +44,8 @@ func waitForService(clients *ztun.Pool, service string) error {
 
 func waitForServiceWithin(limit time.Duration, clients *ztun.Pool, service string) error {
 	var o outcome
-	for began := time.Now(); time.Since(began) < limit+machineLoad.maxDelaySince(began); time.Sleep(50 * time.Millisecond) {
+	for began := time.Now(); time.Since(began) < limit+
+		machineLoad.maxDelaySince(began); time.Sleep(50 * time.Millisecond) {
 		if o = sendRequest(clients, service, "/", recoveryTimeout); o.result == "200" {
 			return nil
 		}

@@ -36,7 +36,9 @@ func serveGRPCCollector(l net.Listener) error {
 }
 
 // signer is the issuer of the tokens.
-var issuerKey = sync.OnceValues(func() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) })
+var issuerKey = sync.OnceValues(func() (*ecdsa.PrivateKey, error) {
+	return ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+})
 
 // keys serves the public half of its key.
 func serveJWKS(l net.Listener) error {
@@ -45,7 +47,9 @@ func serveJWKS(l net.Listener) error {
 		return err
 	}
 	return serveHTTP(l, func(w http.ResponseWriter, _ *http.Request) {
-		set := jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: key.Public(), KeyID: "k", Algorithm: "ES256", Use: "sig"}}}
+		set := jose.JSONWebKeySet{
+			Keys: []jose.JSONWebKey{{Key: key.Public(), KeyID: "k", Algorithm: "ES256", Use: "sig"}},
+		}
 		_ = json.NewEncoder(w).Encode(set) // a waypoint that has gone needs no keys
 	})
 }
@@ -60,7 +64,9 @@ func newJWT() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	claims, err := json.Marshal(map[string]any{"iss": "issuer@example", "sub": "somebody", "exp": time.Now().Add(time.Hour).Unix()})
+	claims, err := json.Marshal(map[string]any{
+		"iss": "issuer@example", "sub": "somebody", "exp": time.Now().Add(time.Hour).Unix(),
+	})
 	if err != nil {
 		return "", err
 	}

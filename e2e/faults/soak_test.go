@@ -31,7 +31,9 @@ func TestSoak(t *testing.T) {
 	testutil.NoError(t, err)
 	machineLoad.start(t)
 	o := shortLivedCertOptions
-	o.pods = []string{"neighbour", "pod", "limited", "long", "session", "bare", "asks-grpc", "authz-grpc", "traced-otlp", "otlp"}
+	o.pods = []string{
+		"neighbour", "pod", "limited", "long", "session", "bare", "asks-grpc", "authz-grpc", "traced-otlp", "otlp",
+	}
 	o.env = append(slices.Clone(o.env), "GOWAYPOINT_MAX_CONNECTION_AGE=4s")
 	s := startEnv(t, o)
 	testutil.NoError(t, s.warmUp())
@@ -62,7 +64,8 @@ func TestSoak(t *testing.T) {
 		h, err := s.measureUsage()
 		testutil.NoError(t, err)
 		samples = append(samples, h)
-		t.Logf("%4.0f s: %d goroutines, %d descriptors, %d KiB", time.Since(began).Seconds(), h.goroutines, h.descriptors, h.memory>>10)
+		t.Logf("%4.0f s: %d goroutines, %d descriptors, %d KiB", time.Since(began).Seconds(), h.goroutines,
+			h.descriptors, h.memory>>10)
 	}
 	close(stop)
 	<-pushing
@@ -99,7 +102,9 @@ func (s *testEnv) runLoadCycle(t *testing.T, fault string) int {
 			c := s.newClient(fmt.Sprint("client-", i), s.address)
 			defer c.Close()
 			for began := time.Now(); time.Since(began) < loadCycleDuration; {
-				for _, service := range []string{"neighbour", "limited", "long", "asks-grpc", "traced-otlp", "pod", "bare"} {
+				for _, service := range []string{
+					"neighbour", "limited", "long", "asks-grpc", "traced-otlp", "pod", "bare",
+				} {
 					path := "/"
 					if service == "long" {
 						path = "/long"

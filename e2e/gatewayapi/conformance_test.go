@@ -33,8 +33,9 @@ import (
 )
 
 var (
-	proxyName      = flag.String("proxy", "gowaypoint", "whose waypoint is tried: gowaypoint or envoy")
-	reportDir      = flag.String("reports", "", "the folder that gets the suite's report, and a list of the tests; empty: none")
+	proxyName = flag.String("proxy", "gowaypoint", "whose waypoint is tried: gowaypoint or envoy")
+	reportDir = flag.String("reports", "",
+		"the folder that gets the suite's report, and a list of the tests; empty: none")
 	releaseVersion = flag.String("release", "0.1.0", "the version of our waypoint, for the report")
 	singleTest     = flag.String("test", "", "the short name of one test of the suite, instead of all")
 )
@@ -114,7 +115,8 @@ func TestConformance(t *testing.T) {
 func selectAndRecordTests() (tests []suite.ConformanceTest, outcomes map[string]string) {
 	outcomes = map[string]string{}
 	for _, test := range meshtests.MeshConformanceTests {
-		if !sets.New(supportedFeatures()...).HasAll(test.Features...) || *singleTest != "" && *singleTest != test.ShortName {
+		if !sets.New(supportedFeatures()...).HasAll(test.Features...) ||
+			*singleTest != "" && *singleTest != test.ShortName {
 			continue
 		}
 		outcomes[test.ShortName] = "fails" // until it has succeeded
@@ -136,7 +138,9 @@ func selectAndRecordTests() (tests []suite.ConformanceTest, outcomes map[string]
 func conformanceOptions(t *testing.T, l *lab.Lab) suite.ConformanceOptions {
 	log.SetLogger(logr.Discard()) // the tests say what matters
 	known := runtime.NewScheme()
-	for _, add := range []func(*runtime.Scheme) error{scheme.AddToScheme, gatewayv1.Install, apiextensionsv1.AddToScheme} {
+	for _, add := range []func(*runtime.Scheme) error{
+		scheme.AddToScheme, gatewayv1.Install, apiextensionsv1.AddToScheme,
+	} {
 		if err := add(known); err != nil {
 			t.Fatal(err)
 		}
@@ -165,7 +169,8 @@ func conformanceOptions(t *testing.T, l *lab.Lab) suite.ConformanceOptions {
 			},
 			NamespaceLabels: map[string]string{"istio.io/dataplane-mode": "ambient"},
 			Implementation: confv1.Implementation{
-				Organization: "gowaypoint", Project: *proxyName, URL: "https://github.com/gowaypoint/gowaypoint", Version: version,
+				Organization: "gowaypoint", Project: *proxyName, URL: "https://github.com/gowaypoint/gowaypoint",
+				Version: version,
 				Contact: []string{"https://github.com/gowaypoint/gowaypoint/issues"},
 			},
 		},

@@ -21,7 +21,8 @@ import (
 
 // supported are the features that Istio claims for ambient mode, but for those of gateways: all that there are, without routes of consumers.
 func supportedFeatures() []features.FeatureName {
-	return features.SetsToNamesSet(features.AllFeatures).Delete(features.SupportGateway, features.SupportMeshConsumerRoute).UnsortedList()
+	return features.SetsToNamesSet(features.AllFeatures).Delete(features.SupportGateway,
+		features.SupportMeshConsumerRoute).UnsortedList()
 }
 
 // backends are the pods of two more namespaces that the suite waits for, though only its manifests for gateways have them.
@@ -34,7 +35,8 @@ func backendManifests(t *testing.T) string {
 	for part := range strings.SplitSeq(string(text), "\n---\n") {
 		for _, name := range []string{suite.AppBackendNamespace, suite.WebBackendNamespace} {
 			if strings.Contains(part, "kind: Namespace\n") && strings.Contains(part, "  name: "+name+"\n") ||
-				strings.Contains(part, "kind: Deployment\n") && strings.Contains(part, "  namespace: "+name+"\n") && !strings.Contains(part, "volumes:") {
+				strings.Contains(part, "kind: Deployment\n") && strings.Contains(part, "  namespace: "+name+"\n") &&
+					!strings.Contains(part, "volumes:") {
 				chosen = append(chosen, part)
 			}
 		}

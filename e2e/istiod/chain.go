@@ -29,7 +29,8 @@ func diffChains(istiod, ours []builder.Filter) (string, error) {
 	if equal {
 		return "", nil
 	}
-	return fmt.Sprintf("- istiod: %s\n+ ours:   %s\n%s", formatFilterNames(istiod), formatFilterNames(ours), cmp.Diff(want, got, protocmp.Transform())), nil
+	return fmt.Sprintf("- istiod: %s\n+ ours:   %s\n%s", formatFilterNames(istiod), formatFilterNames(ours),
+		cmp.Diff(want, got, protocmp.Transform())), nil
 }
 
 // messages unpacks the filters of a chain.

@@ -51,7 +51,8 @@ func TestDiffChains(t *testing.T) {
 			t.Errorf("%s: %v\n%s", c.name, err, diff)
 		}
 	}
-	if _, err := diffChains([]builder.Filter{{Name: "one", Config: slices.Concat(a.Config, []byte{0xff})}}, nil); err == nil {
+	if _, err := diffChains([]builder.Filter{{Name: "one", Config: slices.Concat(a.Config, []byte{0xff})}},
+		nil); err == nil {
 		t.Error("a filter that cannot be read is no error")
 	}
 }

@@ -80,12 +80,14 @@ func (e *CorpusEntry) parse() error {
 	if object.APIVersion != "security.istio.io/v1" && object.APIVersion != "security.istio.io/v1beta1" {
 		return errors.New(object.APIVersion)
 	}
-	e.Kind, e.Namespace, e.Name, e.Annotations = object.Kind, object.Metadata.Namespace, object.Metadata.Name, object.Metadata.Annotations
+	e.Kind, e.Namespace, e.Name, e.Annotations = object.Kind, object.Metadata.Namespace, object.Metadata.Name,
+		object.Metadata.Annotations
 	if e.Name == "" || e.Namespace == "" {
 		return errors.New("no name or no namespace")
 	}
 	specs := map[string]proto.Message{
-		"AuthorizationPolicy": &securityv1beta1.AuthorizationPolicy{}, "RequestAuthentication": &securityv1beta1.RequestAuthentication{},
+		"AuthorizationPolicy":   &securityv1beta1.AuthorizationPolicy{},
+		"RequestAuthentication": &securityv1beta1.RequestAuthentication{},
 	}
 	spec := specs[e.Kind]
 	if spec == nil {
@@ -101,9 +103,14 @@ func (e *CorpusEntry) parse() error {
 }
 
 func (e *CorpusEntry) asPolicy() istio.Policy {
-	return istio.Policy{Namespace: e.Namespace, Name: e.Name, Annotations: e.Annotations, Spec: e.Spec.(*securityv1beta1.AuthorizationPolicy)}
+	return istio.Policy{
+		Namespace: e.Namespace, Name: e.Name, Annotations: e.Annotations,
+		Spec: e.Spec.(*securityv1beta1.AuthorizationPolicy),
+	}
 }
 
 func (e *CorpusEntry) asRequestAuthentication() istio.RequestAuthentication {
-	return istio.RequestAuthentication{Namespace: e.Namespace, Name: e.Name, Spec: e.Spec.(*securityv1beta1.RequestAuthentication)}
+	return istio.RequestAuthentication{
+		Namespace: e.Namespace, Name: e.Name, Spec: e.Spec.(*securityv1beta1.RequestAuthentication),
+	}
 }

@@ -20,7 +20,9 @@ func TestCorpusCoversFields(t *testing.T) {
 		}
 	}
 	var missing []string
-	for _, m := range []proto.Message{&securityv1beta1.AuthorizationPolicy{}, &securityv1beta1.RequestAuthentication{}} {
+	for _, m := range []proto.Message{
+		&securityv1beta1.AuthorizationPolicy{}, &securityv1beta1.RequestAuthentication{},
+	} {
 		all := map[string]bool{}
 		collectDeclaredFields(m.ProtoReflect().Descriptor(), all)
 		for name := range all {
@@ -104,12 +106,14 @@ func wildcardKind(v string) string {
 var restrictedWildcardKinds = map[string][]string{
 	"ports": {"exact"}, "ip_blocks": {"exact"}, "remote_ip_blocks": {"exact"}, "service_accounts": {"exact"},
 	"trust_domains": {"exact", "prefix", "suffix", "any"}, "source.trustDomain": {"exact", "prefix", "suffix", "any"},
-	"source.ip": {"exact"}, "remote.ip": {"exact"}, "destination.ip": {"exact"}, "destination.port": {"exact"}, "source.serviceAccount": {"exact"},
+	"source.ip": {"exact"}, "remote.ip": {"exact"}, "destination.ip": {"exact"}, "destination.port": {"exact"},
+	"source.serviceAccount": {"exact"},
 }
 
 // keys are the attributes of conditions; those in brackets stand for all names.
 var conditionKeys = []string{
-	"request.headers", "source.ip", "remote.ip", "source.namespace", "source.serviceAccount", "source.trustDomain", "source.principal",
+	"request.headers", "source.ip", "remote.ip", "source.namespace", "source.serviceAccount", "source.trustDomain",
+	"source.principal",
 	"request.auth.principal", "request.auth.audiences", "request.auth.presenter", "request.auth.claims",
 	"destination.ip", "destination.port", "connection.sni", "experimental.envoy.filters",
 }
@@ -151,7 +155,9 @@ func TestCorpusCoversWildcards(t *testing.T) {
 			}
 			for _, when := range r.GetWhen() {
 				key := when.GetKey()
-				for _, prefix := range []string{"request.headers", "request.auth.claims", "experimental.envoy.filters"} {
+				for _, prefix := range []string{
+					"request.headers", "request.auth.claims", "experimental.envoy.filters",
+				} {
 					if strings.HasPrefix(key, prefix) {
 						key = prefix
 					}

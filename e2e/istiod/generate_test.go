@@ -101,7 +101,9 @@ var principalForms = append(singleValueForms(
 	"empty-parts", "cluster.local//ns//sleep",
 ),
 	valueForm{"several", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/curl"}},
-	valueForm{"several-kinds", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/*", "*/sa/curl", "*"}},
+	valueForm{
+		"several-kinds", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/*", "*/sa/curl", "*"},
+	},
 	valueForm{"repeated", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/sleep"}},
 	valueForm{"aliases-twice", []string{"cluster.local/ns/default/sa/sleep", "old-td/ns/default/sa/sleep"}},
 )
@@ -221,13 +223,27 @@ var ruleFields = []struct {
 	file, about, side, field string
 	forms                    []valueForm
 }{
-	{"source-principals", "Who asks, by identity, written without spiffe://. A trust domain that the mesh knows stands for all of its aliases.", "from", "principals", principalForms},
-	{"source-request-principals", "Who asks, by a token that was verified: issuer, slash, subject; the last slash divides.", "from", "requestPrincipals", requestPrincipalForms},
+	{
+		"source-principals",
+		"Who asks, by identity, written without spiffe://. A trust domain that the mesh knows stands for all of " +
+			"its aliases.", "from", "principals", principalForms,
+	},
+	{
+		"source-request-principals",
+		"Who asks, by a token that was verified: issuer, slash, subject; the last slash divides.", "from",
+		"requestPrincipals", requestPrincipalForms,
+	},
 	{"source-namespaces", "From which namespace, by identity.", "from", "namespaces", namespaceForms},
-	{"source-service-accounts", "Which service account, of the policy's own namespace if none is named. Since 1.25.", "from", "serviceAccounts", serviceAccountForms},
+	{
+		"source-service-accounts", "Which service account, of the policy's own namespace if none is named. Since 1.25.",
+		"from", "serviceAccounts", serviceAccountForms,
+	},
 	{"source-trust-domains", "From which trust domain. Not in 1.27.", "from", "trustDomains", trustDomainForms},
 	{"source-ip-blocks", "From which address, as the connection says.", "from", "ipBlocks", addressForms},
-	{"source-remote-ip-blocks", "From which address, as X-Forwarded-For or the PROXY protocol says.", "from", "remoteIpBlocks", addressForms},
+	{
+		"source-remote-ip-blocks", "From which address, as X-Forwarded-For or the PROXY protocol says.", "from",
+		"remoteIpBlocks", addressForms,
+	},
 	{"operation-hosts", "To which host, in any case.", "to", "hosts", hostForms},
 	{"operation-ports", "To which port.", "to", "ports", portForms},
 	{"operation-methods", "With which method.", "to", "methods", methodForms},
@@ -240,23 +256,56 @@ var ruleConditions = []struct {
 	keys        []string
 	forms       []valueForm
 }{
-	{"when-headers", "Header fields. The value is compared in its own case.", []string{"request.headers[x-user]"}, stringForms("alice-smith", "bobby-jones")},
-	{"when-header-names", "Names of header fields in all spellings, pseudo-headers included.", []string{"request.headers[User-Agent]", "request.headers[:path]", "request.headers[:authority]", "request.headers[a.b_c~d]", "request.headers[Cookie]"}, singleValueForms("exact", "one", "any", "*", "prefix", "o*")},
-	{"when-addresses", "Addresses of the connection, of the client behind proxies, and of the destination.", []string{"source.ip", "remote.ip", "destination.ip"}, addressForms},
+	{
+		"when-headers", "Header fields. The value is compared in its own case.", []string{"request.headers[x-user]"},
+		stringForms("alice-smith", "bobby-jones"),
+	},
+	{
+		"when-header-names", "Names of header fields in all spellings, pseudo-headers included.",
+		[]string{
+			"request.headers[User-Agent]", "request.headers[:path]", "request.headers[:authority]",
+			"request.headers[a.b_c~d]", "request.headers[Cookie]",
+		}, singleValueForms("exact", "one", "any", "*", "prefix", "o*"),
+	},
+	{
+		"when-addresses", "Addresses of the connection, of the client behind proxies, and of the destination.",
+		[]string{"source.ip", "remote.ip", "destination.ip"}, addressForms,
+	},
 	{"when-namespace", "The source's namespace.", []string{"source.namespace"}, namespaceForms},
-	{"when-service-account", "The source's service account. Since 1.25.", []string{"source.serviceAccount"}, serviceAccountForms},
+	{
+		"when-service-account", "The source's service account. Since 1.25.", []string{"source.serviceAccount"},
+		serviceAccountForms,
+	},
 	{"when-trust-domain", "The source's trust domain. Not in 1.27.", []string{"source.trustDomain"}, trustDomainForms},
 	{"when-principal", "The source's identity.", []string{"source.principal"}, principalForms},
 	{"when-request-principal", "The identity in a token.", []string{"request.auth.principal"}, requestPrincipalForms},
-	{"when-token", "Audience and presenter of a token: a string or a list of them.", []string{"request.auth.audiences", "request.auth.presenter"}, stringForms("bookinfo", "shopping")},
-	{"when-claims", "Claims of a token: a string or a list of them, at any depth.", []string{"request.auth.claims[groups]"}, stringForms("editors", "readers")},
-	{"when-claim-names", "Names of claims.", []string{"request.auth.claims[a][b]", "request.auth.claims[a][b][c]", "request.auth.claims[a.b/c-d:e]", "request.auth.claims[https://example.com/claim]"}, append(singleValueForms("exact", "one", "any", "*"), valueForm{"several", []string{"one", "t*"}})},
+	{
+		"when-token", "Audience and presenter of a token: a string or a list of them.",
+		[]string{"request.auth.audiences", "request.auth.presenter"}, stringForms("bookinfo", "shopping"),
+	},
+	{
+		"when-claims", "Claims of a token: a string or a list of them, at any depth.",
+		[]string{"request.auth.claims[groups]"}, stringForms("editors", "readers"),
+	},
+	{
+		"when-claim-names", "Names of claims.", []string{
+			"request.auth.claims[a][b]", "request.auth.claims[a][b][c]", "request.auth.claims[a.b/c-d:e]",
+			"request.auth.claims[https://example.com/claim]",
+		}, append(singleValueForms("exact", "one", "any", "*"), valueForm{"several", []string{"one", "t*"}}),
+	},
 	{"when-port", "The destination's port.", []string{"destination.port"}, portForms},
-	{"when-sni", "The server name that the client asked for in TLS.", []string{"connection.sni"}, stringForms("www.example.com", "web.example.org")},
-	{"when-metadata", "What Envoy's filters wrote as metadata: a string, or in brackets a member of a list.", []string{"experimental.envoy.filters.network.mysql_proxy[db.table]", "experimental.envoy.filters.http.lua[key]"}, append(singleValueForms(
+	{
+		"when-sni", "The server name that the client asked for in TLS.", []string{"connection.sni"},
+		stringForms("www.example.com", "web.example.org"),
+	},
+	{"when-metadata", "What Envoy's filters wrote as metadata: a string, or in brackets a member of a list.", []string{
+		"experimental.envoy.filters.network.mysql_proxy[db.table]", "experimental.envoy.filters.http.lua[key]",
+	}, append(singleValueForms(
 		"exact", "update", "prefix", "up*", "suffix", "*date", "any", "*", "star-inside", "up*date",
-		"list", "[update]", "list-prefix", "[up*]", "list-suffix", "[*date]", "list-any", "[*]", "list-empty", "[]", "open-bracket", "[update", "list-of-list", "[[update]]",
-	), valueForm{"several", []string{"update", "select"}}, valueForm{"several-lists", []string{"[update]", "[select]"}}, valueForm{"several-kinds", []string{"update", "[select]", "in*", "*"}})},
+		"list", "[update]", "list-prefix", "[up*]", "list-suffix", "[*date]", "list-any", "[*]", "list-empty", "[]",
+		"open-bracket", "[update", "list-of-list", "[[update]]",
+	), valueForm{"several", []string{"update", "select"}}, valueForm{"several-lists", []string{"[update]", "[select]"}},
+		valueForm{"several-kinds", []string{"update", "[select]", "in*", "*"}})},
 }
 
 const reviewsTargetRefs = `targetRefs: [{group: "", kind: Service, name: reviews}]`
@@ -284,7 +333,9 @@ func generateCorpus() map[string]string {
 	n := 0
 	add := func(b *strings.Builder, name, rule string) {
 		api := []string{"v1", "v1beta1"}[n%2]
-		fmt.Fprintf(b, "---\napiVersion: security.istio.io/%s\nkind: AuthorizationPolicy\nmetadata: {namespace: default, name: %s}\nspec:\n  %s\n  action: %s\n  rules: [%s]\n",
+		fmt.Fprintf(b,
+			"---\napiVersion: security.istio.io/%s\nkind: AuthorizationPolicy\nmetadata: {namespace: default, "+
+				"name: %s}\nspec:\n  %s\n  action: %s\n  rules: [%s]\n",
 			api, name, reviewsTargetRefs, actions[n%len(actions)], rule)
 		n++
 	}
@@ -302,7 +353,8 @@ func generateCorpus() map[string]string {
 				if s == 2 && i%4 != 0 { // both at once does not depend on the form
 					continue
 				}
-				add(b, f.file+"-"+form.name+sign.name, fmt.Sprintf("{%s: [{%s: {%s}}]}", f.side, inner, fmt.Sprintf(sign.format, f.field, not, form.toYAML())))
+				add(b, f.file+"-"+form.name+sign.name, fmt.Sprintf("{%s: [{%s: {%s}}]}", f.side, inner,
+					fmt.Sprintf(sign.format, f.field, not, form.toYAML())))
 			}
 		}
 		out[f.file+".yaml"] = b.String()
@@ -319,7 +371,8 @@ func generateCorpus() map[string]string {
 					if len(c.keys) > 1 {
 						name = fmt.Sprintf("%s-%d", c.file, k)
 					}
-					add(b, name+"-"+form.name+sign.name, fmt.Sprintf("{when: [{key: %q, %s}]}", key, fmt.Sprintf(sign.format, "values", "notValues", form.toYAML())))
+					add(b, name+"-"+form.name+sign.name, fmt.Sprintf("{when: [{key: %q, %s}]}", key,
+						fmt.Sprintf(sign.format, "values", "notValues", form.toYAML())))
 				}
 			}
 		}

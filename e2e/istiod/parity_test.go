@@ -73,7 +73,8 @@ func singleObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	var out []TestCase
 	for i, e := range entries {
 		in, at := all[:1], waypointChains[:1]
-		if slices.ContainsFunc([]string{"principals", "principal", "domains", "domain", "custom", "names", "lines", "targets", "structure", "invalid"},
+		if slices.ContainsFunc([]string{"principals", "principal", "domains", "domain", "custom", "names", "lines",
+			"targets", "structure", "invalid"},
 			func(s string) bool { return e.Topic == s || strings.HasSuffix(e.Topic, "-"+s) }) {
 			in = all
 		}
@@ -115,7 +116,8 @@ func combinedCases(t testing.TB, entries []*CorpusEntry, release Release, n int)
 			continue
 		}
 		if slices.ContainsFunc(all, func(m *Mesh) bool {
-			_, err := one.buildWithAuthz(&TestCase{Entries: []int{i}, Mesh: m, Chain: waypointChains[0]}, release.Version)
+			_, err := one.buildWithAuthz(&TestCase{Entries: []int{i}, Mesh: m, Chain: waypointChains[0]},
+				release.Version)
 			return err != nil
 		}) {
 			continue
@@ -142,7 +144,9 @@ func combinedCases(t testing.TB, entries []*CorpusEntry, release Release, n int)
 			}
 			chosen[from[random.IntN(len(from))]] = true
 		}
-		q := TestCase{Mesh: all[random.IntN(len(all))], Chain: waypointChains[0], MultipleProviders: random.IntN(2) == 0}
+		q := TestCase{
+			Mesh: all[random.IntN(len(all))], Chain: waypointChains[0], MultipleProviders: random.IntN(2) == 0,
+		}
 		if random.IntN(4) == 0 {
 			q.Chain = waypointChains[random.IntN(len(waypointChains))]
 		}
@@ -172,7 +176,8 @@ func checkRejections(t *testing.T, release Release, q *caseBatch, response *buil
 		if !rejected {
 			continue
 		}
-		if _, err := q.buildWithAuthz(&TestCase{Entries: []int{i}, Mesh: testMeshes(t)[0], Chain: waypointChains[0]}, release.Version); err == nil {
+		if _, err := q.buildWithAuthz(&TestCase{Entries: []int{i}, Mesh: testMeshes(t)[0], Chain: waypointChains[0]},
+			release.Version); err == nil {
 			listed.add("taken by us, though istiod refuses it", e.String(), reason)
 		}
 	}
@@ -183,7 +188,9 @@ func checkRejections(t *testing.T, release Release, q *caseBatch, response *buil
 }
 
 // newer are signs of what older lines do not take: fields and conditions, a target, a token without an issuer.
-var newFeatureMarkers = []string{"erviceAccount", "rustDomain", "spaceDelimitedClaims", "presence: ", "kind: GatewayClass", "jwtRules: [{jwksUri:"}
+var newFeatureMarkers = []string{
+	"erviceAccount", "rustDomain", "spaceDelimitedClaims", "presence: ", "kind: GatewayClass", "jwtRules: [{jwksUri:",
+}
 
 func usesNewFeature(e *CorpusEntry) bool {
 	return slices.ContainsFunc(newFeatureMarkers, func(sign string) bool { return strings.Contains(e.YAML, sign) })
@@ -200,7 +207,8 @@ func compareChains(t *testing.T, release Release, q *caseBatch, response *builde
 			continue
 		}
 		if panicMsg := response.Chains[i].Panic; panicMsg != "" && q.unvalidated {
-			listed.add("istiod dies of it, if it gets past its validation", strings.Join(q.objectNames(c), ", "), panicMsg)
+			listed.add("istiod dies of it, if it gets past its validation",
+				strings.Join(q.objectNames(c), ", "), panicMsg)
 			continue
 		} else if panicMsg != "" {
 			t.Errorf("istiod dies: %s: %s", panicMsg, q.describe(c))

@@ -61,7 +61,8 @@ func (l Release) LoadRecording() (*Recording, error) {
 	}
 	want, err := l.pinnedVersion()
 	if err == nil && r.Istio != want {
-		err = fmt.Errorf("%s is of Istio %s, and %s names %s: %w", file.Name(), r.Istio, l.modfile, want, errStaleRecording)
+		err = fmt.Errorf("%s is of Istio %s, and %s names %s: %w", file.Name(), r.Istio, l.modfile, want,
+			errStaleRecording)
 	}
 	return r, err
 }

@@ -42,7 +42,8 @@ func (l Release) Run(ctx context.Context, requests ...*builder.Request) ([]*buil
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	program := filepath.Join(dir, "istiod")
-	build := exec.CommandContext(ctx, "go", "build", "-mod=readonly", "-modfile="+l.modfile, "-tags="+l.buildTag, "-o", program, "./builder/cmd") //nolint:gosec // fixed arguments
+	build := exec.CommandContext(ctx, "go", "build", "-mod=readonly", "-modfile="+l.modfile, "-tags="+l.buildTag, "-o",
+		program, "./builder/cmd") //nolint:gosec // fixed arguments
 	// The pins alone decide what is built. The proxy of the tests knows nothing of modules.
 	build.Env = append(os.Environ(), "GOWORK=off", "HTTP_PROXY=")
 	if out, err := build.CombinedOutput(); err != nil {

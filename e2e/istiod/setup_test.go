@@ -52,11 +52,20 @@ var waypointChains = []*WaypointChain{
 	{"Service default/reviews", defaultWaypoint, newService("default", "reviews")},
 	{"Service default/ratings", defaultWaypoint, newService("default", "ratings")},
 	{"Service other/reviews", defaultWaypoint, newService("other", "reviews")},
-	{"ServiceEntry default/external", defaultWaypoint, &builder.Service{Namespace: "default", Name: "external", Hostname: "external.example.com", External: true}},
+	{
+		"ServiceEntry default/external", defaultWaypoint,
+		&builder.Service{Namespace: "default", Name: "external", Hostname: "external.example.com", External: true},
+	},
 	{"workloads", defaultWaypoint, nil},
 	{"workloads behind other/waypoint", builder.Gateway{Namespace: "other", Name: "waypoint"}, nil},
-	{"Service default/reviews behind other/waypoint", builder.Gateway{Namespace: "other", Name: "waypoint"}, newService("default", "reviews")},
-	{"Service istio-system/reviews behind istio-system/waypoint", builder.Gateway{Namespace: "istio-system", Name: "waypoint"}, newService("istio-system", "reviews")},
+	{
+		"Service default/reviews behind other/waypoint", builder.Gateway{Namespace: "other", Name: "waypoint"},
+		newService("default", "reviews"),
+	},
+	{
+		"Service istio-system/reviews behind istio-system/waypoint",
+		builder.Gateway{Namespace: "istio-system", Name: "waypoint"}, newService("istio-system", "reviews"),
+	},
 }
 
 // keyServer answers for http://keys.test:8080, from which the corpus has keys for tokens. It is the proxy that istiod and we ask it through: what was recorded has
@@ -69,9 +78,11 @@ func startJWKSProxy() *httptest.Server {
 		}
 		switch r.URL.Path {
 		case "/keys":
-			_, _ = w.Write([]byte(`{"keys": [{"kty": "RSA", "kid": "fetched", "e": "AQAB", "n": "xAE7eB6qugXyCAG3yhh7pkDkT65pHymX"}]}`))
+			_, _ = w.Write([]byte(
+				`{"keys": [{"kty": "RSA", "kid": "fetched", "e": "AQAB", "n": "xAE7eB6qugXyCAG3yhh7pkDkT65pHymX"}]}`))
 		case "/openid/.well-known/openid-configuration":
-			_, _ = w.Write([]byte(`{"issuer": "http://keys.test:8080/openid", "jwks_uri": "http://keys.test:8080/keys"}`))
+			_, _ = w.Write(
+				[]byte(`{"issuer": "http://keys.test:8080/openid", "jwks_uri": "http://keys.test:8080/keys"}`))
 		default:
 			http.NotFound(w, r)
 		}
@@ -104,7 +115,9 @@ type acceptanceDiffs struct {
 }
 
 func newAcceptanceDiffs(release Release) *acceptanceDiffs {
-	return &acceptanceDiffs{file: filepath.Join("testdata", "differences", release.Name+".txt"), found: map[string]map[string]string{}}
+	return &acceptanceDiffs{
+		file: filepath.Join("testdata", "differences", release.Name+".txt"), found: map[string]map[string]string{},
+	}
 }
 
 func (d *acceptanceDiffs) add(title, object, reason string) {

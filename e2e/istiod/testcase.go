@@ -87,7 +87,8 @@ func (q *caseBatch) istiodRequest() *builder.Request {
 	}
 	for _, c := range q.cases {
 		out.Cases = append(out.Cases, builder.Case{
-			Objects: c.Entries, Mesh: c.Mesh.configYAML, MultipleProviders: c.MultipleProviders, Gateway: c.Chain.Gateway, Service: c.Chain.Service,
+			Objects: c.Entries, Mesh: c.Mesh.configYAML, MultipleProviders: c.MultipleProviders,
+			Gateway: c.Chain.Gateway, Service: c.Chain.Service,
 		})
 	}
 	return out
@@ -98,7 +99,8 @@ func (q *TestCase) istioTarget(v istio.Version) istio.Target {
 	t := istio.Target{
 		Version: v, RootNamespace: q.Mesh.RootNamespace,
 		Gateway:   istio.Object{Namespace: q.Chain.Gateway.Namespace, Name: q.Chain.Gateway.Name},
-		Providers: q.Mesh.providers, MultipleProviders: q.MultipleProviders, Hosts: map[string][]string{}, JWKS: fetchJWKS,
+		Providers: q.Mesh.providers, MultipleProviders: q.MultipleProviders, Hosts: map[string][]string{},
+		JWKS: fetchJWKS,
 	}
 	if q.Mesh.TrustDomain != "" || len(q.Mesh.TrustDomainAliases) > 0 {
 		t.TrustDomains = append([]string{q.Mesh.TrustDomain}, q.Mesh.TrustDomainAliases...)
@@ -199,5 +201,6 @@ func (q *caseBatch) describe(c *TestCase) string {
 	for _, i := range c.Entries {
 		texts = append(texts, q.corpus[i].YAML)
 	}
-	return fmt.Sprintf("mesh %q, %s, several providers %v:\n%s", c.Mesh.Name, c.Chain.Name, c.MultipleProviders, strings.Join(texts, "\n---\n"))
+	return fmt.Sprintf("mesh %q, %s, several providers %v:\n%s", c.Mesh.Name, c.Chain.Name, c.MultipleProviders,
+		strings.Join(texts, "\n---\n"))
 }

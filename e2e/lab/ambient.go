@@ -179,7 +179,8 @@ func (l *Lab) FetchIdentity(ctx context.Context, namespace, serviceAccount strin
 // token returns one of a service account that istiod takes.
 func (l *Lab) createToken(ctx context.Context, namespace, serviceAccount string) (string, error) {
 	token, err := l.Kube.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, serviceAccount,
-		&authnv1.TokenRequest{Spec: authnv1.TokenRequestSpec{Audiences: []string{tokenAudience}}}, metav1.CreateOptions{})
+		&authnv1.TokenRequest{Spec: authnv1.TokenRequestSpec{Audiences: []string{tokenAudience}}},
+		metav1.CreateOptions{})
 	if err != nil {
 		return "", err
 	}
@@ -189,7 +190,8 @@ func (l *Lab) createToken(ctx context.Context, namespace, serviceAccount string)
 // Via returns the way from a running pod, under that pod's identity, through
 // the ready pods of a service (a waypoint's).
 func (l *Lab) ClientViaWaypoint(ctx context.Context, namespace, pod, waypoint string) (MeshClient, error) {
-	return l.newMeshClient(ctx, namespace, pod, SPIFFE(namespace, waypoint), l.firstEndpointResolver(namespace, waypoint))
+	return l.newMeshClient(ctx, namespace, pod, SPIFFE(namespace, waypoint),
+		l.firstEndpointResolver(namespace, waypoint))
 }
 
 // Led returns the way that istiod has ztunnels take from a running pod at each moment, under that pod's identity: through a waypoint, or past it.
@@ -209,7 +211,8 @@ func (l *Lab) RoutedClient(ctx context.Context, namespace, name string) (MeshCli
 	if err != nil {
 		return nil, err
 	}
-	return routedClient{&ztun.Outbound{Identity: identity, Directory: &l.directory, Dial: sandbox.Dial, Logf: l.logf}}, nil
+	return routedClient{&ztun.Outbound{Identity: identity, Directory: &l.directory, Dial: sandbox.Dial, Logf: l.logf}},
+		nil
 }
 
 // led is a pod whose connections go where istiod says.
@@ -232,7 +235,9 @@ func (l *Lab) DirectClient(ctx context.Context, namespace, pod, ip string) (Mesh
 	return l.newMeshClient(ctx, namespace, pod, "", func(context.Context) (string, error) { return ip, nil })
 }
 
-func (l *Lab) newMeshClient(ctx context.Context, namespace, name, peer string, address func(context.Context) (string, error)) (MeshClient, error) {
+func (l *Lab) newMeshClient(
+	ctx context.Context, namespace, name, peer string, address func(context.Context) (string, error),
+) (MeshClient, error) {
 	sandbox, err := l.Runner.Sandbox(namespace, name)
 	if err != nil {
 		return nil, err
@@ -251,7 +256,8 @@ func (l *Lab) newMeshClient(ctx context.Context, namespace, name, peer string, a
 // show what a real ztunnel would not tell: certificates, and when GOAWAY comes.
 // They begin on the node, with the identity of a service account.
 func (l *Lab) ObserverPool(ctx context.Context, namespace, serviceAccount, waypoint string) (*ztun.Pool, error) {
-	return l.newPool(ctx, namespace, serviceAccount, SPIFFE(namespace, waypoint), l.firstEndpointResolver(namespace, waypoint),
+	return l.newPool(ctx, namespace, serviceAccount, SPIFFE(namespace, waypoint),
+		l.firstEndpointResolver(namespace, waypoint),
 		func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		})
@@ -292,8 +298,10 @@ func cacheAddress(resolve func(context.Context) (string, error)) func(context.Co
 	}
 }
 
-func (l *Lab) newPool(ctx context.Context, namespace, serviceAccount, peer string, address func(context.Context) (string, error),
-	dial func(context.Context, string) (net.Conn, error)) (*ztun.Pool, error) {
+func (l *Lab) newPool(
+	ctx context.Context, namespace, serviceAccount, peer string, address func(context.Context) (string, error),
+	dial func(context.Context, string) (net.Conn, error),
+) (*ztun.Pool, error) {
 	identity, err := l.FetchIdentity(ctx, namespace, serviceAccount)
 	if err != nil {
 		return nil, err
@@ -356,7 +364,9 @@ func (l *Lab) VIP(ctx context.Context, namespace, service string, port uint16) (
 
 // WaitReady waits until exactly n pods match the selector, all of them ready,
 // and returns them.
-func (l *Lab) WaitReady(ctx context.Context, namespace, selector string, n int, limit time.Duration) (pods []corev1.Pod, err error) {
+func (l *Lab) WaitReady(
+	ctx context.Context, namespace, selector string, n int, limit time.Duration,
+) (pods []corev1.Pod, err error) {
 	err = poll(ctx, limit, func() error {
 		list, err := l.Kube.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{LabelSelector: selector})
 		if err != nil {
@@ -366,7 +376,8 @@ func (l *Lab) WaitReady(ctx context.Context, namespace, selector string, n int, 
 		var states []error
 		for _, p := range pods {
 			if !isPodReady(&p) {
-				states = append(states, fmt.Errorf("pod %s is %s, not ready: %s", p.Name, p.Status.Phase, p.Status.Message))
+				states = append(states,
+					fmt.Errorf("pod %s is %s, not ready: %s", p.Name, p.Status.Phase, p.Status.Message))
 			}
 		}
 		if len(pods) != n {

@@ -18,13 +18,18 @@ import (
 
 // followMesh keeps the directory like istiod's, until ctx ends. It returns when it is filled.
 func (l *Lab) watchMesh(ctx context.Context) error {
-	metadata, err := structpb.NewStruct(map[string]any{"CLUSTER_ID": clusterID, "NAMESPACE": istioSystem, "NODE_NAME": nodeName})
+	metadata, err := structpb.NewStruct(map[string]any{
+		"CLUSTER_ID": clusterID, "NAMESPACE": istioSystem, "NODE_NAME": nodeName,
+	})
 	if err != nil {
 		return err
 	}
 	client, err := xdsclient.New(xdsclient.Config{
 		Target: net.JoinHostPort(nodeIP, "15010"), Plaintext: true,
-		Node:     &corev3.Node{Id: "ztunnel~" + nodeIP + "~ztunnel-lab." + istioSystem + "~" + istioSystem + ".svc.cluster.local", Metadata: metadata},
+		Node: &corev3.Node{
+			Id:       "ztunnel~" + nodeIP + "~ztunnel-lab." + istioSystem + "~" + istioSystem + ".svc.cluster.local",
+			Metadata: metadata,
+		},
 		Wildcard: []string{ztun.AddressType, ztun.PolicyType},
 	}, &l.directory)
 	if err != nil {
@@ -86,7 +91,9 @@ func (l *Lab) bypassDialer(sandbox *runner.Sandbox) func(context.Context, string
 }
 
 // serve runs one of a pod's servers. The function that it returns ends it.
-func (l *Lab) serveInPod(sandbox *runner.Sandbox, port int, serve func(net.Listener) error) (release func(), err error) {
+func (l *Lab) serveInPod(
+	sandbox *runner.Sandbox, port int, serve func(net.Listener) error,
+) (release func(), err error) {
 	listener, err := sandbox.Listen(fmt.Sprintf("0.0.0.0:%d", port))
 	if err != nil {
 		return nil, err

@@ -47,7 +47,8 @@ func (s *scenario) testChartIsAccepted(ctx context.Context, t *testing.T) {
 		all[name] = string(values)
 	}
 	for _, namespace := range []string{"shop", "bookinfo"} { // those that the values name
-		if out, err := s.Shell(ctx, "kubectl get namespace "+namespace+" || kubectl create --save-config namespace "+namespace); err != nil {
+		if out, err := s.Shell(ctx,
+			"kubectl get namespace "+namespace+" || kubectl create --save-config namespace "+namespace); err != nil {
 			t.Fatalf("%s %v", out, err)
 		}
 	}
@@ -61,7 +62,8 @@ func (s *scenario) testChartIsAccepted(ctx context.Context, t *testing.T) {
 			t.Fatal(err)
 		}
 		out, err := s.Shell(ctx, "kubectl apply --server-side --dry-run=server --validate=strict -f "+file)
-		if err != nil || strings.Contains(out, "Warning") || strings.Count(out, "serverside-applied (server dry run)") != len(rendered.Manifests) {
+		if err != nil || strings.Contains(out, "Warning") ||
+			strings.Count(out, "serverside-applied (server dry run)") != len(rendered.Manifests) {
 			t.Errorf("%s: %v\n%s", name, err, out)
 		}
 	}

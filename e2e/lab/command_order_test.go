@@ -74,7 +74,8 @@ func (s *scenario) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 	if out, err := s.Istioctl(ctx, "waypoint", "apply", "-n", "orders", "--enroll-namespace"); err != nil {
 		t.Fatal(out, err)
 	}
-	if out, err := s.Shell(ctx, "kubectl annotate gateway waypoint -n orders sidecar.istio.io/proxyImage="+WaypointImage); err != nil {
+	if out, err := s.Shell(ctx,
+		"kubectl annotate gateway waypoint -n orders sidecar.istio.io/proxyImage="+WaypointImage); err != nil {
 		t.Fatal(out, err)
 	}
 	meshClient, err := s.RoutedClient(ctx, "orders", clients[0].Name)
@@ -125,7 +126,9 @@ func (s *scenario) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 			t.Errorf("waypoint %s: %v, and it is to be refused: %v\n%s", c.command, err, c.wantError, out)
 		}
 	}
-	if out, err := s.Shell(ctx, "kubectl get service orders -n orders -o jsonpath='{.metadata.labels}{.metadata.annotations}'"); err != nil || strings.Contains(out, "waypoint") {
+	if out, err := s.Shell(ctx,
+		"kubectl get service orders -n orders -o jsonpath='{.metadata.labels}{.metadata.annotations}'"); err != nil ||
+		strings.Contains(out, "waypoint") {
 		t.Errorf("the Service is left with %s, %v", out, err)
 	}
 	end()
@@ -184,6 +187,7 @@ func (d *denialProber) record(method string, a helloResponse) {
 	}
 	d.resultCounts[kind]++
 	if a.err == nil && a.status < 400 && len(d.violations) < 10 {
-		d.violations = append(d.violations, fmt.Sprintf("%s got through while waypoint %s ran: %s", method, d.command, a))
+		d.violations = append(d.violations,
+			fmt.Sprintf("%s got through while waypoint %s ran: %s", method, d.command, a))
 	}
 }

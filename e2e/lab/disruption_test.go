@@ -68,8 +68,10 @@ func (s *scenario) waitForDecision(t *testing.T, kept []*http.Client, status int
 // goes on.
 func (s *scenario) setPodInService(ctx context.Context, t *testing.T, pod string, in bool) {
 	t.Helper()
-	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"serves":%q}}}`, map[bool]string{true: "hello", false: "nothing"}[in])
-	if _, err := s.Kube.CoreV1().Pods(testNamespace).Patch(ctx, pod, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"serves":%q}}}`,
+		map[bool]string{true: "hello", false: "nothing"}[in])
+	if _, err := s.Kube.CoreV1().Pods(testNamespace).Patch(ctx, pod, types.MergePatchType, patch,
+		metav1.PatchOptions{}); err != nil {
 		t.Error(err)
 	}
 }
@@ -166,7 +168,8 @@ func (s *scenario) testRollingRestart(ctx context.Context, t *testing.T) {
 	time.Sleep(time.Second)
 	patch := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{"kubectl.kubernetes.io/restartedAt":%q}}}}}`,
 		time.Now().Format(time.RFC3339)) // kubectl rollout restart
-	if _, err := s.Kube.AppsV1().Deployments(testNamespace).Patch(ctx, waypointName, types.StrategicMergePatchType, []byte(patch), metav1.PatchOptions{}); err != nil {
+	if _, err := s.Kube.AppsV1().Deployments(testNamespace).Patch(ctx, waypointName, types.StrategicMergePatchType,
+		[]byte(patch), metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	s.waitReplaced(ctx, t, old.Name)
@@ -278,5 +281,6 @@ func (s *scenario) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
 // connection closes. A WebSocket that its server closes, because the client has, is logged with UC, as by Envoy. DPE are the requests of `waypoint conformance` that
 // nobody may take.
 func hasBenignFlags(code, flags string) bool {
-	return flags == "-" || flags == "DC" || flags == "DR" || code == "101" && flags == "UC" || code == "400" && flags == "DPE"
+	return flags == "-" || flags == "DC" || flags == "DR" || code == "101" && flags == "UC" ||
+		code == "400" && flags == "DPE"
 }

@@ -19,13 +19,16 @@ const dnsTTLSeconds = 5
 // Nobody is asked for other names: there are none.
 func (l *Lab) serveDNS(ctx context.Context) error {
 	handler := dns.HandlerFunc(func(w dns.ResponseWriter, request *dns.Msg) {
-		if err := w.WriteMsg(l.resolveDNSQuery(request, l.ztunnels.has(hostOf(w.RemoteAddr())))); err != nil && ctx.Err() == nil {
+		if err := w.WriteMsg(l.resolveDNSQuery(request, l.ztunnels.has(hostOf(w.RemoteAddr())))); err != nil &&
+			ctx.Err() == nil {
 			l.logf("DNS: %v", err)
 		}
 	})
 	for _, network := range []string{"udp", "tcp"} {
 		started := make(chan error, 1)
-		server := &dns.Server{Addr: nodeIP + ":53", Net: network, Handler: handler, NotifyStartedFunc: func() { started <- nil }}
+		server := &dns.Server{
+			Addr: nodeIP + ":53", Net: network, Handler: handler, NotifyStartedFunc: func() { started <- nil },
+		}
 		l.background.Go(func() {
 			if err := server.ListenAndServe(); err != nil {
 				started <- fmt.Errorf("DNS server: %w", err)
@@ -80,5 +83,7 @@ func (l *Lab) resolveDNSQuery(request *dns.Msg, fromMeshPod bool) *dns.Msg {
 }
 
 func newARecord(name string, ip netip.Addr) dns.RR {
-	return &dns.A{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: dnsTTLSeconds}, A: ip.AsSlice()}
+	return &dns.A{
+		Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: dnsTTLSeconds}, A: ip.AsSlice(),
+	}
 }

@@ -20,24 +20,29 @@ import (
 var skippedDocCommands = map[string]string{
 	"kind create cluster":                            "the lab is the cluster",
 	"kubectl apply --server-side -f https://github.": "the lab has applied the same CRDs, out of the module",
-	"istioctl install":                               "the lab has applied what it generates, and runs istiod as a process",
-	"make image":                                     "a program takes the image's place; make release opens the image itself",
-	"kind load":                                      "the lab has no kind",
-	"kubectl apply -f https://raw.":                  "nothing is fetched; e2e/metrics runs Prometheus",
-	"istioctl dashboard":                             "it opens a browser, and does not end",
-	"helm install":                                   "Helm is not here; the step about the chart has its engine",
-	"helm upgrade":                                   "see helm install",
-	"kubectl -n shop rollout status":                 "it follows helm install",
+	"istioctl install": "the lab has applied what it generates, and runs istiod " +
+		"as a process",
+	"make image": "a program takes the image's place; make release opens the " +
+		"image itself",
+	"kind load":                      "the lab has no kind",
+	"kubectl apply -f https://raw.":  "nothing is fetched; e2e/metrics runs Prometheus",
+	"istioctl dashboard":             "it opens a browser, and does not end",
+	"helm install":                   "Helm is not here; the step about the chart has its engine",
+	"helm upgrade":                   "see helm install",
+	"kubectl -n shop rollout status": "it follows helm install",
 	"kubectl annotate gateway waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "nobody has that registry; docs/getting-started/kubernetes.md has the same with an image that is here",
-	"waypoint tap ":                         "it runs until interrupted; operatesWaypoint tests it",
-	"waypoint dashboard ":                   "it runs until interrupted; operatesWaypoint tests it",
-	"kubectl port-forward":                  "it does not end",
-	"kubectl logs deploy/waypoint | grep f": "nothing has failed; telemetry/failures compares the page with what is logged",
-	"waypoint apply ":                       "the step about service accounts does this, and the three that belong to it, with an image that is here",
-	"waypoint status cart-waypoint ":        "see waypoint apply",
-	"waypoint canary ":                      "see waypoint apply",
-	"waypoint delete ":                      "see waypoint apply",
-	"waypoint conformance ":                 "the step about it does this, and says where istiod is, which is no pod here",
+	"waypoint tap ":        "it runs until interrupted; operatesWaypoint tests it",
+	"waypoint dashboard ":  "it runs until interrupted; operatesWaypoint tests it",
+	"kubectl port-forward": "it does not end",
+	"kubectl logs deploy/waypoint | grep f": "nothing has failed; telemetry/failures compares the page with " +
+		"what is logged",
+	"waypoint apply ": "the step about service accounts does this, and the three that belong " +
+		"to it, with an image that is here",
+	"waypoint status cart-waypoint ": "see waypoint apply",
+	"waypoint canary ":               "see waypoint apply",
+	"waypoint delete ":               "see waypoint apply",
+	"waypoint conformance ": "the step about it does this, and says where istiod is, which is " +
+		"no pod here",
 }
 
 // verdicts are how commands may end that have an answer: something differs, a request is refused.
@@ -46,8 +51,10 @@ var allowedExitErrors = map[string]string{"waypoint preflight": "exit status 1",
 var (
 	docManifestPattern = regexp.MustCompile("(?ms)^```yaml[^\n]*\n(apiVersion: .*?)^```$")
 	docFilePattern     = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
-	docCommandPattern  = regexp.MustCompile(`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|dashboard|delete|status|tap|top)|until kubectl) .*|make image)$`)
-	docRequestPattern  = regexp.MustCompile(`^kubectl exec -n shop deploy/client -- curl -s -w ' %\{http_code}'(?: -X ([A-Z]+))? http://cart(/\S*)$`)
+	docCommandPattern  = regexp.MustCompile(
+		`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|dashboard|delete|status|tap|top)|until kubectl) .*|make image)$`)
+	docRequestPattern = regexp.MustCompile(
+		`^kubectl exec -n shop deploy/client -- curl -s -w ' %\{http_code}'(?: -X ([A-Z]+))? http://cart(/\S*)$`)
 )
 
 // followsThePage types what docs/getting-started/kubernetes.md says, in its order. What follows a # there has to be in the output.
@@ -81,13 +88,16 @@ func (s *scenario) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 
 // followsOtherPages types the commands of all other documents that need a cluster, with the waypoint of docs/getting-started/kubernetes.md in it. Those that it types itself
 // are left out.
-func (s *scenario) runOtherDocCommands(ctx context.Context, t *testing.T, dir string, guideCommands []string) (ran int) {
+func (s *scenario) runOtherDocCommands(
+	ctx context.Context, t *testing.T, dir string, guideCommands []string,
+) (ran int) {
 	pages, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	// `kubectl logs deploy/waypoint` means the namespace that people are in, and policies/ is a folder with theirs.
-	if out, err := s.Shell(ctx, "kubectl config set-context --current --namespace=shop && mkdir -p "+dir+"/policies && cp "+dir+"/policy.yaml "+dir+"/policies"); err != nil {
+	if out, err := s.Shell(ctx, "kubectl config set-context --current --namespace=shop && mkdir -p "+dir+
+		"/policies && cp "+dir+"/policy.yaml "+dir+"/policies"); err != nil {
 		t.Fatalf("%s %v", out, err)
 	}
 	defer func() { _, _ = s.Shell(ctx, "kubectl config set-context --current --namespace=default") }()

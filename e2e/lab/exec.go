@@ -42,7 +42,9 @@ func (l *Lab) Shell(ctx context.Context, line string) (string, error) {
 	cmd := exec.CommandContext(ctx, "bash", "-o", "pipefail", "-c", line)
 	as := l.kubernetes.command("kubectl")
 	cmd.Dir = as.Dir
-	cmd.Env = slices.Concat(as.Env, []string{"PATH=" + filepath.Dir(as.Path) + ":" + programsDir + ":" + os.Getenv("PATH")})
+	cmd.Env = slices.Concat(as.Env, []string{
+		"PATH=" + filepath.Dir(as.Path) + ":" + programsDir + ":" + os.Getenv("PATH"),
+	})
 	cmd.WaitDelay = time.Second
 	out, err := cmd.CombinedOutput()
 	return string(out), err

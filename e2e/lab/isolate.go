@@ -142,7 +142,8 @@ func buildPrograms(programs string, more []Program) (tools string, err error) {
 		}
 	}
 	for _, program := range more {
-		cmd := exec.Command("go", "build", "-ldflags=-s -w", "-o", filepath.Join(programs, program.Name), program.Package)
+		cmd := exec.Command("go", "build", "-ldflags=-s -w", "-o", filepath.Join(programs, program.Name),
+			program.Package)
 		cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 		if err := cmd.Run(); err != nil {
 			return "", fmt.Errorf("building %s: %w", program.Package, err)

@@ -38,7 +38,9 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 		return err
 	}
 	// The access log is part of what is tested; Istio's default is none.
-	arguments := []string{"manifest", "generate", "--set", "profile=ambient", "--set", "meshConfig.accessLogFile=/dev/stdout"}
+	arguments := []string{
+		"manifest", "generate", "--set", "profile=ambient", "--set", "meshConfig.accessLogFile=/dev/stdout",
+	}
 	for _, value := range values {
 		arguments = append(arguments, "--set", value)
 	}
@@ -111,7 +113,8 @@ func (l *Lab) Istioctl(ctx context.Context, args ...string) (string, error) {
 	var out, errOut bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errOut
 	if err := cmd.Run(); err != nil {
-		return out.String(), fmt.Errorf("istioctl %s: %w: %s%s", strings.Join(args, " "), err, out.String(), errOut.String())
+		return out.String(),
+			fmt.Errorf("istioctl %s: %w: %s%s", strings.Join(args, " "), err, out.String(), errOut.String())
 	}
 	return out.String(), nil
 }

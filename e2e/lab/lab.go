@@ -74,7 +74,9 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 		return nil, errors.New("lab.Start has to run inside lab.Main")
 	}
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
-	l := &Lab{logf: logf, stop: stop, captureEnabled: options.CaptureTraffic, kubernetes: &kubeControlPlane{toolsDir: tools}}
+	l := &Lab{
+		logf: logf, stop: stop, captureEnabled: options.CaptureTraffic, kubernetes: &kubeControlPlane{toolsDir: tools},
+	}
 	defer func() {
 		if err != nil {
 			l.Stop()
@@ -116,7 +118,10 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 	l.directory.Resolve = l.services.resolve
 	if l.captureEnabled {
 		l.Runner.Nameserver = podSubnet.Addr()
-		l.Runner.Env = []string{"KUBERNETES_SERVICE_HOST=" + netip.MustParsePrefix(serviceCIDR).Addr().Next().String(), "KUBERNETES_SERVICE_PORT=443"}
+		l.Runner.Env = []string{
+			"KUBERNETES_SERVICE_HOST=" + netip.MustParsePrefix(serviceCIDR).Addr().Next().String(),
+			"KUBERNETES_SERVICE_PORT=443",
+		}
 		if err := l.serveDNS(running); err != nil {
 			return nil, err
 		}
@@ -153,7 +158,9 @@ func (l *Lab) Stop() {
 	}
 	l.kubernetes.stop()
 	if to := os.Getenv(envArtifacts); to != "" {
-		for name, from := range map[string]string{"control-plane": logDir, "pods": filepath.Join(stateDir, "node", "logs")} {
+		for name, from := range map[string]string{
+			"control-plane": logDir, "pods": filepath.Join(stateDir, "node", "logs"),
+		} {
 			if err := copyFiles(from, filepath.Join(to, name), 0o644); err != nil {
 				l.logf("saving logs: %v", err)
 			}
@@ -199,8 +206,10 @@ func defaultImages() map[string]runner.Image {
 	return map[string]runner.Image{
 		HelloV1Image: hello("v1"), HelloV2Image: hello("v2"),
 		// The images of docs/getting-started/kubernetes.md.
-		"mccutchen/go-httpbin:2.18.3": {Files: hello("").Files, Entrypoint: hello("").Entrypoint, Env: []string{"PORT=8080"}},
-		"curlimages/curl:8.17.0":      hello(""),
+		"mccutchen/go-httpbin:2.18.3": {
+			Files: hello("").Files, Entrypoint: hello("").Entrypoint, Env: []string{"PORT=8080"},
+		},
+		"curlimages/curl:8.17.0": hello(""),
 		"gowaypoint/waypoint:0.1.0": {
 			Files:      map[string]string{agent: filepath.Join(programsDir, "waypoint")},
 			Entrypoint: []string{agent}, PullTime: 2 * time.Second, // The guide must wait for the pod.

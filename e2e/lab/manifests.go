@@ -38,7 +38,9 @@ func newManifestClient(config *rest.Config) (*manifestClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &manifestClient{client, restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(plain.Discovery()))}, nil
+	return &manifestClient{
+		client, restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(plain.Discovery())),
+	}, nil
 }
 
 // parse splits a YAML stream into objects; empty documents are left out.
@@ -62,7 +64,9 @@ func parseManifests(text []byte) ([]*unstructured.Unstructured, error) {
 
 // resource finds the API of an object. A kind that has just been defined takes
 // the API server a moment to serve.
-func (m *manifestClient) resource(ctx context.Context, o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
+func (m *manifestClient) resource(
+	ctx context.Context, o *unstructured.Unstructured,
+) (dynamic.ResourceInterface, error) {
 	kind := o.GroupVersionKind()
 	var mapping *meta.RESTMapping
 	if err := poll(ctx, 15*time.Second, func() (err error) {

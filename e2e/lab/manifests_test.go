@@ -44,7 +44,8 @@ func TestPoll(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if err := poll(ctx, time.Minute, func() error { return last }); !errors.Is(err, last) || !errors.Is(err, context.Canceled) {
+	if err := poll(ctx, time.Minute, func() error { return last }); !errors.Is(err, last) ||
+		!errors.Is(err, context.Canceled) {
 		t.Errorf("after the context: %v", err)
 	}
 }

@@ -59,13 +59,18 @@ func (s *scenario) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	}
 	s.applyForStep(ctx, t, inRemoteNetwork(deploymentYAML("helloworld-far", "helloworld", remoteNetwork, HelloV2Image)))
 	pod := s.waitReady(ctx, t, "version="+remoteNetwork, 1)[0]
-	s.applyForStep(ctx, t, strings.Replace(inRemoteNetwork(deploymentYAML("eastwest", "eastwest", "v1", HelloV1Image, "pause")),
-		"serves: hello", "istio.io/dataplane-mode: none", 1))
+	s.applyForStep(ctx, t,
+		strings.Replace(inRemoteNetwork(deploymentYAML("eastwest", "eastwest", "v1", HelloV1Image, "pause")),
+			"serves: hello", "istio.io/dataplane-mode: none", 1))
 	eastWest := s.startEastWestGateway(ctx, t, s.waitReady(ctx, t, "app=eastwest", 1)[0], pod.Status.PodIP)
 	s.blockWaypointRoute(ctx, t, pod.Status.PodIP)
 
-	localV1 := s.helloPods[slices.IndexFunc(s.helloPods, func(p corev1.Pod) bool { return p.Labels["version"] == "v1" })].Name
-	localV2 := s.helloPods[slices.IndexFunc(s.helloPods, func(p corev1.Pod) bool { return p.Labels["version"] == "v2" })].Name
+	localV1 := s.helloPods[slices.IndexFunc(s.helloPods, func(p corev1.Pod) bool {
+		return p.Labels["version"] == "v1"
+	})].Name
+	localV2 := s.helloPods[slices.IndexFunc(s.helloPods, func(p corev1.Pod) bool {
+		return p.Labels["version"] == "v2"
+	})].Name
 	s.setPodInService(ctx, t, localV2, false)
 	t.Cleanup(func() { s.setPodInService(ctx, t, localV2, true) })
 	s.waitVersions(t, "v1", "v2") // v2 is there now
@@ -81,10 +86,12 @@ func (s *scenario) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	}
 	defer other.Close()
 	s.waitStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
-	if a := mustSendHello(t, s.clientTunnels.HTTP(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK || a.version != "v2" {
+	if a := mustSendHello(t, s.clientTunnels.HTTP(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK ||
+		a.version != "v2" {
 		t.Errorf("the principal that is allowed: %s", a)
 	}
-	if peers, err := s.Peers(pod.Status.PodIP); err != nil || !slices.Equal(peers, []string{SPIFFE(testNamespace, waypointName)}) {
+	if peers, err := s.Peers(pod.Status.PodIP); err != nil ||
+		!slices.Equal(peers, []string{SPIFFE(testNamespace, waypointName)}) {
 		t.Errorf("the pod there saw %q as its peers, want the waypoint alone (%v)", peers, err)
 	}
 
@@ -97,7 +104,9 @@ func (s *scenario) testMultiNetworkService(ctx context.Context, t *testing.T) {
 }
 
 // leads makes the pod the gateway into the other network: what names a service there is joined to the HBONE port of the one pod that it has.
-func (s *scenario) startEastWestGateway(ctx context.Context, t *testing.T, gatewayPod corev1.Pod, pod string) *ztun.Server {
+func (s *scenario) startEastWestGateway(
+	ctx context.Context, t *testing.T, gatewayPod corev1.Pod, pod string,
+) *ztun.Server {
 	t.Helper()
 	sandbox, err := s.Runner.Sandbox(testNamespace, gatewayPod.Name)
 	if err != nil {
@@ -134,7 +143,8 @@ func (s *scenario) startEastWestGateway(ctx context.Context, t *testing.T, gatew
 func (s *scenario) setGlobalLabel(ctx context.Context, t *testing.T, value string) {
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"istio.io/global":%s}}}`, value)
-	if _, err := s.Kube.CoreV1().Services(testNamespace).Patch(ctx, "helloworld", types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+	if _, err := s.Kube.CoreV1().Services(testNamespace).Patch(ctx, "helloworld", types.MergePatchType, patch,
+		metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
 }

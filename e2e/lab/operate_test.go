@@ -101,7 +101,9 @@ func (s *scenario) operatesWaypoint(ctx context.Context, t *testing.T) {
 func (o *commandRunner) testStatusCommand(ctx context.Context, t *testing.T) {
 	out := o.run(ctx, t, "waypoint status -n store", "0", "ready pods: 2 of 2", "running image: "+SlowWaypointImage,
 		"Service store uses the waypoint", "policy no-post applies to gateway waypoint")
-	for _, text := range []string{"runs gowaypoint", "is connected to istiod", "valid until", "rejected no configuration"} {
+	for _, text := range []string{
+		"runs gowaypoint", "is connected to istiod", "valid until", "rejected no configuration",
+	} {
 		if n := strings.Count(out, text); n != 2 {
 			t.Errorf("status prints %q %d times, want once for each of 2 replicas", text, n)
 		}
@@ -109,12 +111,15 @@ func (o *commandRunner) testStatusCommand(ctx context.Context, t *testing.T) {
 	o.run(ctx, t, "kubectl label namespace store istio.io/dataplane-mode- && waypoint status -n store -o json", "1",
 		`"ok": false`, `"name": "enrollment"`, "not in the ambient mesh", `"hint": "Enroll the namespace`)
 	o.run(ctx, t, "kubectl label namespace store istio.io/dataplane-mode=ambient", "0")
-	o.run(ctx, t, "waypoint conformance -n store typo", "2", "Gateway typo does not exist", "existing Gateways: waypoint")
+	o.run(ctx, t, "waypoint conformance -n store typo", "2", "Gateway typo does not exist",
+		"existing Gateways: waypoint")
 }
 
 // background starts a command that runs until it is stopped. It returns a
 // function that waits for a pattern in the output, and one that stops it.
-func (o *commandRunner) startBackground(ctx context.Context, t *testing.T, name, args string) (func(string) []string, func()) {
+func (o *commandRunner) startBackground(
+	ctx context.Context, t *testing.T, name, args string,
+) (func(string) []string, func()) {
 	file := filepath.Join(stateDir, name+".out")
 	pid, err := o.Shell(ctx, "waypoint "+name+" -n store "+args+" >"+file+" 2>&1 & echo $!")
 	if err != nil {
@@ -164,10 +169,12 @@ func (o *commandRunner) testCommandsCoverAllReplicas(ctx context.Context, t *tes
 	const batch = 30
 	for i, path := range []string{"/before", "/after"} {
 		if i > 0 {
-			o.run(ctx, t, "kubectl rollout restart -n store deployment/waypoint && waypoint status -n store --wait 90s", "0")
+			o.run(ctx, t,
+				"kubectl rollout restart -n store deployment/waypoint && waypoint status -n store --wait 90s", "0")
 		}
 		for n := range batch {
-			if a := sendTo(o.tunnels.HTTP(o.vip, false), http.MethodDelete, fmt.Sprint(path, n)); a.status != http.StatusForbidden {
+			if a := sendTo(o.tunnels.HTTP(o.vip, false), http.MethodDelete,
+				fmt.Sprint(path, n)); a.status != http.StatusForbidden {
 				t.Fatalf("DELETE: %s", a)
 			}
 		}
@@ -238,7 +245,8 @@ func (o *commandRunner) testApplyAndCanary(ctx context.Context, t *testing.T) {
 	for _, command := range []string{"apply" + missing, "canary 50%"} {
 		o.run(ctx, t, "waypoint "+command+" --timeout 1ms"+flags, "255", "ImagePullBackOff", "No label was changed")
 	}
-	if out := o.run(ctx, t, "kubectl get service store -n store --show-labels", "0"); strings.Contains(out, "waypoint") {
+	if out := o.run(ctx, t, "kubectl get service store -n store --show-labels",
+		"0"); strings.Contains(out, "waypoint") {
 		t.Error("a failed command has labeled the Service")
 	}
 	o.run(ctx, t, "waypoint apply --image "+SlowWaypointImage+flags, "0", "ContainerCreating", "is ready", "labeled")
@@ -247,7 +255,8 @@ func (o *commandRunner) testApplyAndCanary(ctx context.Context, t *testing.T) {
 	// The old pod keeps serving when an upgrade fails, but status must not pass.
 	o.run(ctx, t, "waypoint apply --timeout 1ms"+missing+flags, "255", "is not ready")
 	o.run(ctx, t, "until kubectl get pods -n store | grep ImagePullBackOff; do sleep 0.2; done", "0")
-	o.run(ctx, t, "waypoint status -n store default-waypoint", "1", "ready pods: 1 of 1", "waypoint:missing is not complete")
+	o.run(ctx, t, "waypoint status -n store default-waypoint", "1", "ready pods: 1 of 1",
+		"waypoint:missing is not complete")
 	o.run(ctx, t, "waypoint canary 0%"+flags, "0", "waypoint store/waypoint is ready")
 	load.stopAndCheck(t)
 }

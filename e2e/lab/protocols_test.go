@@ -50,7 +50,9 @@ func (s *scenario) testWebSocket(ctx context.Context, t *testing.T) {
 func (s *scenario) testGRPC(ctx context.Context, t *testing.T) {
 	conn, err := grpc.NewClient("passthrough:///helloworld.default.svc.cluster.local:5002",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return s.clientTunnels.Connect(ctx, s.grpcVIP) }))
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			return s.clientTunnels.Connect(ctx, s.grpcVIP)
+		}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +81,8 @@ func (s *scenario) testGRPC(ctx context.Context, t *testing.T) {
 	}
 	s.applyForStep(ctx, t, getOnlyPolicy) // gRPC is POST
 	eventually(t, 30*time.Second, func() error {
-		if err := call(); status.Code(err) != codes.PermissionDenied || status.Convert(err).Message() != "RBAC: access denied" {
+		if err := call(); status.Code(err) != codes.PermissionDenied ||
+			status.Convert(err).Message() != "RBAC: access denied" {
 			return fmt.Errorf("%w, want PermissionDenied", err)
 		}
 		return nil

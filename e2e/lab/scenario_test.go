@@ -257,7 +257,8 @@ func (s *scenario) logDiagnostics(t *testing.T) {
 		return
 	}
 	for _, p := range pods.Items {
-		t.Logf("pod %s: %s, ready %v, restarts %d, %s", p.Name, p.Status.Phase, isPodReady(&p), restartCount(&p), p.Status.Message)
+		t.Logf("pod %s: %s, ready %v, restarts %d, %s", p.Name, p.Status.Phase, isPodReady(&p), restartCount(&p),
+			p.Status.Message)
 		if log, err := s.PodLog(testNamespace, p.Name); err == nil && strings.HasPrefix(p.Name, waypointName) {
 			t.Logf("its log:\n%s", lastBytes(log, 6000))
 		}

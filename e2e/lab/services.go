@@ -31,7 +31,8 @@ func watchServices(ctx context.Context, client clientset.Interface) (*serviceCac
 	// Package informers would do this, too, but takes over a minute to compile.
 	follow := func(group cache.Getter, resource string, kind runtime.Object) cache.SharedIndexInformer {
 		all := cache.NewListWatchFromClient(group, resource, corev1.NamespaceAll, fields.Everything())
-		informer := cache.NewSharedIndexInformer(all, kind, 0, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
+		informer := cache.NewSharedIndexInformer(all, kind, 0,
+			cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
 		go informer.RunWithContext(ctx)
 		return informer
 	}
@@ -40,7 +41,10 @@ func watchServices(ctx context.Context, client clientset.Interface) (*serviceCac
 	if !cache.WaitForCacheSync(ctx.Done(), serviceInformer.HasSynced, sliceInformer.HasSynced) {
 		return nil, errors.New("the API server does not tell its services and their endpoints")
 	}
-	return &serviceCache{corelisters.NewServiceLister(serviceInformer.GetIndexer()), discoverylisters.NewEndpointSliceLister(sliceInformer.GetIndexer())}, nil
+	return &serviceCache{
+		corelisters.NewServiceLister(serviceInformer.GetIndexer()),
+		discoverylisters.NewEndpointSliceLister(sliceInformer.GetIndexer()),
+	}, nil
 }
 
 // behind does what kube-proxy does with an address: one of a service leads to an endpoint, any other to itself.
@@ -68,7 +72,9 @@ func (s *serviceCache) translateAddress(to netip.AddrPort) (netip.AddrPort, erro
 
 // endpoints are those of a service's port that are ready. Without a name, it is the only port.
 func (s *serviceCache) endpoints(service *corev1.Service, port string) (ready []netip.AddrPort) {
-	slices, _ := s.slices.EndpointSlices(service.Namespace).List(labels.SelectorFromSet(labels.Set{serviceLabel: service.Name})) // from memory
+	slices, _ := s.slices.EndpointSlices(service.Namespace).List(labels.SelectorFromSet(labels.Set{
+		serviceLabel: service.Name,
+	})) // from memory
 	for _, slice := range slices {
 		for _, p := range slice.Ports {
 			if p.Name == nil || *p.Name != port || p.Port == nil {

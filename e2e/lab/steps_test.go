@@ -63,7 +63,8 @@ func (s *scenario) testDirectHBONE(ctx context.Context, t *testing.T) {
 		if a.status != http.StatusOK || a.version != pod.Labels["version"] {
 			t.Errorf("pod %s: %s", pod.Name, a)
 		}
-		if peers, err := s.Peers(pod.Status.PodIP); err != nil || !slices.Equal(peers, []string{SPIFFE(testNamespace, "client")}) {
+		if peers, err := s.Peers(pod.Status.PodIP); err != nil ||
+			!slices.Equal(peers, []string{SPIFFE(testNamespace, "client")}) {
 			t.Errorf("pod %s saw %q as its peers, %v", pod.Name, peers, err)
 		}
 	}
@@ -78,7 +79,8 @@ func (s *scenario) testKubeletAPI(ctx context.Context, t *testing.T) {
 	if err != nil || strings.TrimSpace(out) != version {
 		t.Errorf("exec: %q, %v", out, err)
 	}
-	if _, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "nonsense"); err == nil || !strings.Contains(err.Error(), "exit code 1") {
+	if _, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "nonsense"); err == nil ||
+		!strings.Contains(err.Error(), "exit code 1") {
 		t.Errorf("exec of a command that fails: %v", err)
 	}
 	if _, err := s.Exec(ctx, testNamespace, pod.Name, "curl"); err == nil {
@@ -114,7 +116,8 @@ func (s *scenario) applyWaypoint(ctx context.Context, t *testing.T) {
 		if image := d.Spec.Template.Spec.Containers[0].Image; image == WaypointImage {
 			return fmt.Errorf("the image is ours already: %s", image)
 		}
-		if _, err := s.Kube.CoreV1().ServiceAccounts(testNamespace).Get(ctx, waypointName, metav1.GetOptions{}); err != nil {
+		if _, err := s.Kube.CoreV1().ServiceAccounts(testNamespace).Get(ctx, waypointName,
+			metav1.GetOptions{}); err != nil {
 			return fmt.Errorf("istiod's ServiceAccount: %w", err)
 		}
 		_, err = s.Kube.CoreV1().Services(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
@@ -154,7 +157,8 @@ func (s *scenario) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 	}
 	// The destination's tunnel ends at the waypoint, not at the client.
 	for _, pod := range s.helloPods {
-		if peers, err := s.Peers(pod.Status.PodIP); err != nil || !slices.Contains(peers, SPIFFE(testNamespace, waypointName)) {
+		if peers, err := s.Peers(pod.Status.PodIP); err != nil ||
+			!slices.Contains(peers, SPIFFE(testNamespace, waypointName)) {
 			t.Errorf("pod %s saw %q as its peers, want the waypoint (%v)", pod.Name, peers, err)
 		}
 	}
@@ -226,7 +230,8 @@ func (s *scenario) testServicePolicy(ctx context.Context, t *testing.T) {
 }
 
 func (s *scenario) testGatewayPolicy(ctx context.Context, t *testing.T) {
-	s.checkGetOnlyPolicy(ctx, t, policyYAML("get-only-gateway", "{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}", getRule))
+	s.checkGetOnlyPolicy(ctx, t,
+		policyYAML("get-only-gateway", "{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}", getRule))
 }
 
 // enforcesGetOnly attaches a policy, sees it at work, and takes it away.
@@ -260,7 +265,9 @@ func (s *scenario) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 			return err
 		}
 		for _, method := range testedMethods[1:] {
-			if line := `"` + method + ` /hello HTTP/1.1" 403 - rbac_access_denied_matched_policy[none] `; !strings.Contains(log[len(old):], line) {
+			if line := `"` + method +
+				` /hello HTTP/1.1" 403 - rbac_access_denied_matched_policy[none] `; !strings.Contains(log[len(old):],
+				line) {
 				return fmt.Errorf("no %s in the access log:\n%s", line, lastBytes(log, 2000))
 			}
 		}

@@ -35,7 +35,8 @@ func (s *scenario) testProxyStatus(ctx context.Context, t *testing.T) {
 			}
 		}
 		for kind, state := range row {
-			if strings.Contains(state, "STALE") || strings.Contains(state, "ERROR") || strings.Contains(state, "NOT SENT") {
+			if strings.Contains(state, "STALE") || strings.Contains(state, "ERROR") ||
+				strings.Contains(state, "NOT SENT") {
 				return fmt.Errorf("%s is %q in:\n%s", kind, state, table)
 			}
 		}
@@ -54,7 +55,9 @@ func (s *scenario) testProxyStatus(ctx context.Context, t *testing.T) {
 // separated by two blanks at least.
 func parseProxyStatusRow(table, proxy string) (map[string]string, error) {
 	split := func(line string) []string {
-		return slices.DeleteFunc(strings.Split(line, "  "), func(cell string) bool { return strings.TrimSpace(cell) == "" })
+		return slices.DeleteFunc(strings.Split(line, "  "), func(cell string) bool {
+			return strings.TrimSpace(cell) == ""
+		})
 	}
 	all := strings.Split(strings.TrimSpace(table), "\n")
 	names := split(all[0])
@@ -155,7 +158,9 @@ func (s *scenario) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
 // answersPilotAgentRequest does what runbooks tell people to do.
 func (s *scenario) testPilotAgentRequest(ctx context.Context, t *testing.T) {
 	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
-	for path, want := range map[string]string{"server_info": "LIVE", "clusters": "helloworld", "stats/prometheus": "istio_build", "config_dump": "configs"} {
+	for path, want := range map[string]string{
+		"server_info": "LIVE", "clusters": "helloworld", "stats/prometheus": "istio_build", "config_dump": "configs",
+	} {
 		out, err := s.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", path)
 		if err != nil || !strings.Contains(out, want) {
 			t.Errorf("pilot-agent request GET %s: %v, no %q in %q", path, err, want, lastBytes(out, 500))
@@ -168,16 +173,22 @@ func (s *scenario) testPilotAgentRequest(ctx context.Context, t *testing.T) {
 // that dashboards group by.
 func (s *scenario) testIstioMetrics(ctx context.Context, t *testing.T) {
 	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0]
-	url := "http://" + pod.Status.PodIP + ":" + pod.Annotations["prometheus.io/port"] + pod.Annotations["prometheus.io/path"]
+	url := "http://" + pod.Status.PodIP + ":" + pod.Annotations["prometheus.io/port"] +
+		pod.Annotations["prometheus.io/path"]
 	common := []string{
 		`reporter="waypoint"`, `connection_security_policy="mutual_tls"`, `response_flags="-"`,
-		`source_workload="client"`, `source_workload_namespace="default"`, `source_principal="` + SPIFFE(testNamespace, "client") + `"`,
-		`source_canonical_service="client"`, `source_canonical_revision="v1"`, `source_app="client"`, `source_version="v1"`, `source_cluster="Kubernetes"`,
-		`destination_service="helloworld.default.svc.cluster.local"`, `destination_service_name="helloworld"`, `destination_service_namespace="default"`,
+		`source_workload="client"`, `source_workload_namespace="default"`,
+		`source_principal="` + SPIFFE(testNamespace, "client") + `"`,
+		`source_canonical_service="client"`, `source_canonical_revision="v1"`, `source_app="client"`,
+		`source_version="v1"`, `source_cluster="Kubernetes"`,
+		`destination_service="helloworld.default.svc.cluster.local"`, `destination_service_name="helloworld"`,
+		`destination_service_namespace="default"`,
 	}
 	endpoint := []string{ // of what has reached one
-		`destination_workload="helloworld-v1"`, `destination_workload_namespace="default"`, `destination_principal="` + SPIFFE(testNamespace, "helloworld-v1") + `"`,
-		`destination_canonical_service="helloworld"`, `destination_canonical_revision="v1"`, `destination_app="helloworld"`, `destination_version="v1"`, `destination_cluster="Kubernetes"`,
+		`destination_workload="helloworld-v1"`, `destination_workload_namespace="default"`,
+		`destination_principal="` + SPIFFE(testNamespace, "helloworld-v1") + `"`,
+		`destination_canonical_service="helloworld"`, `destination_canonical_revision="v1"`,
+		`destination_app="helloworld"`, `destination_version="v1"`, `destination_cluster="Kubernetes"`,
 	}
 	noEndpoint := []string{`destination_workload="unknown"`, `destination_principal="unknown"`}
 	eventually(t, 15*time.Second, func() error { // TCP is reported every 5 seconds
@@ -197,7 +208,10 @@ func (s *scenario) testIstioMetrics(ctx context.Context, t *testing.T) {
 		}{
 			{"istio_requests_total", []string{`request_protocol="http"`, `response_code="200"`}, endpoint},
 			{"istio_requests_total", []string{`request_protocol="http"`, `response_code="403"`}, noEndpoint},
-			{"istio_requests_total", []string{`request_protocol="grpc"`, `response_code="200"`, `grpc_response_status="0"`}, nil},
+			{
+				"istio_requests_total",
+				[]string{`request_protocol="grpc"`, `response_code="200"`, `grpc_response_status="0"`}, nil,
+			},
 			{"istio_requests_total", []string{`request_protocol="grpc"`, `grpc_response_status="7"`}, noEndpoint},
 			{"istio_request_duration_milliseconds_bucket", []string{`response_code="200"`, `le="10000"`}, endpoint},
 			{"istio_request_bytes_count", []string{`response_code="200"`}, endpoint},
@@ -207,7 +221,8 @@ func (s *scenario) testIstioMetrics(ctx context.Context, t *testing.T) {
 		} {
 			labels := slices.Concat(common, want.labels, want.target)
 			if !hasSeries(string(text), want.name, labels) {
-				return fmt.Errorf("%s has no %s with %s, only\n%s", url, want.name, labels, linesWithPrefix(string(text), want.name+"{"))
+				return fmt.Errorf("%s has no %s with %s, only\n%s", url, want.name, labels,
+					linesWithPrefix(string(text), want.name+"{"))
 			}
 		}
 		return nil
@@ -216,13 +231,16 @@ func (s *scenario) testIstioMetrics(ctx context.Context, t *testing.T) {
 
 // lines picks those that begin with prefix.
 func linesWithPrefix(text, prefix string) string {
-	return strings.Join(slices.DeleteFunc(strings.Split(text, "\n"), func(l string) bool { return !strings.HasPrefix(l, prefix) }), "\n")
+	return strings.Join(slices.DeleteFunc(strings.Split(text, "\n"), func(l string) bool {
+		return !strings.HasPrefix(l, prefix)
+	}), "\n")
 }
 
 // hasSeries tells whether a scrape has a series with the labels.
 func hasSeries(text, name string, labels []string) bool {
 	for _, line := range strings.Split(text, "\n") {
-		if strings.HasPrefix(line, name+"{") && !slices.ContainsFunc(labels, func(l string) bool { return !strings.Contains(line, l) }) {
+		if strings.HasPrefix(line, name+"{") &&
+			!slices.ContainsFunc(labels, func(l string) bool { return !strings.Contains(line, l) }) {
 			return true
 		}
 	}
@@ -284,7 +302,8 @@ func (s *scenario) testServiceAccountWaypoint(ctx context.Context, t *testing.T)
 	s.applyForStep(ctx, t, teamYAML)
 	run := func(line string) string {
 		t.Helper()
-		out, err := s.Shell(ctx, "waypoint "+line+" -n "+testNamespace+" --kubectl kubectl,--as,system:serviceaccount:default:team")
+		out, err := s.Shell(ctx,
+			"waypoint "+line+" -n "+testNamespace+" --kubectl kubectl,--as,system:serviceaccount:default:team")
 		if err != nil {
 			t.Errorf("waypoint %s: %v\n%s", line, err, out)
 		}
@@ -308,7 +327,8 @@ func (s *scenario) testServiceAccountWaypoint(ctx context.Context, t *testing.T)
 	s.waitStatus(t, dedicated.HTTP(s.httpVIP, true), http.MethodDelete, http.StatusForbidden)
 	out := run("status helloworld-v1-waypoint")
 	for _, want := range []string{
-		"policy no-delete applies to gateway helloworld-v1-waypoint", "the Gateway is programmed by istiod", "ready pods: 1",
+		"policy no-delete applies to gateway helloworld-v1-waypoint", "the Gateway is programmed by istiod",
+		"ready pods: 1",
 		"Service helloworld uses the waypoint", "handled by the current pods",
 	} {
 		if !strings.Contains(out, want) {

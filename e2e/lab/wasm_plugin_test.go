@@ -120,7 +120,9 @@ func (s *scenario) waitForServiceConfig(ctx context.Context, t *testing.T, servi
 	t.Helper()
 	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
 	cluster := regexp.QuoteMeta("inbound-vip|9080|http|" + service + "." + testNamespace + ".svc.cluster.local")
-	for path, want := range map[string]string{"config_dump?resource=dynamic_listeners": cluster, "clusters": cluster + "::.*::health_flags::healthy"} {
+	for path, want := range map[string]string{
+		"config_dump?resource=dynamic_listeners": cluster, "clusters": cluster + "::.*::health_flags::healthy",
+	} {
 		eventually(t, time.Minute, func() error {
 			out, err := s.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", path)
 			if err == nil && !regexp.MustCompile(want).MatchString(out) {
@@ -152,7 +154,8 @@ func (s *scenario) publishPlugin(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "plugin.wasm")
 	build := exec.Command("go", "build", "-tags", "basicauth", "-buildmode=c-shared", "-o", file, ".")
-	build.Dir, build.Env = "../parity/wasm/testdata/go", append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
+	build.Dir, build.Env = "../parity/wasm/testdata/go",
+		append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -164,7 +167,9 @@ func (s *scenario) publishPlugin(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := &http.Server{Handler: registry.New(registry.Logger(log.New(io.Discard, "", 0))), ReadHeaderTimeout: time.Minute}
+	server := &http.Server{
+		Handler: registry.New(registry.Logger(log.New(io.Discard, "", 0))), ReadHeaderTimeout: time.Minute,
+	}
 	go func() { _ = server.Serve(listener) }() // until the end of the step
 	t.Cleanup(func() { _ = server.Close() })
 	image := listener.Addr().String() + "/istio-ecosystem/wasm-extensions/basic_auth:1.12.0"
@@ -173,7 +178,8 @@ func (s *scenario) publishPlugin(t *testing.T) string {
 		t.Fatal(err)
 	}
 	plugin, err := mutate.AppendLayers(mutate.MediaType(empty.Image, types.OCIManifestSchema1),
-		static.NewLayer([]byte("{}"), "application/vnd.module.wasm.config.v1+json"), static.NewLayer(module, "application/vnd.module.wasm.content.layer.v1+wasm"))
+		static.NewLayer([]byte("{}"), "application/vnd.module.wasm.config.v1+json"),
+		static.NewLayer(module, "application/vnd.module.wasm.content.layer.v1+wasm"))
 	if err == nil {
 		err = remote.Write(ref, plugin)
 	}

@@ -40,7 +40,8 @@ func startWaypointPod(t *testing.T, w *workspace, name string) *fake.Mesh {
 	testutil.NoError(t, a.Listen())
 	go func() { _ = a.Run(t.Context()) }() // It ends with the test.
 	t.Cleanup(a.Close)
-	w.write("targets.json", fmt.Sprintf(`[{"targets": [%q], "labels": {"namespace": "default", "pod": %q}}]`, a.StatusAddr(), name))
+	w.write("targets.json",
+		fmt.Sprintf(`[{"targets": [%q], "labels": {"namespace": "default", "pod": %q}}]`, a.StatusAddr(), name))
 	return m
 }
 
@@ -92,14 +93,19 @@ func TestFromNoPolicyToEnforcement(t *testing.T) {
 	fake.Eventually(t, "CANNOT TELL", func() error { return w.try(ready, 2, "CANNOT TELL", "no metrics from ztunnel") })
 	forWaypoint, _, _ := strings.Cut(dryRun, "---\n# Restricts direct access")
 	w.write("policies/shop.yaml", forWaypoint)
-	fake.Eventually(t, "READY", func() error { return w.try(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)") })
-	w.expect(strings.Replace(ready, "6s", "9m", 1), 1, "NOT YET", "sa/sleep first called within the last 9m", "Prometheus has no metrics")
+	fake.Eventually(t, "READY", func() error {
+		return w.try(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)")
+	})
+	w.expect(strings.Replace(ready, "6s", "9m", 1), 1, "NOT YET", "sa/sleep first called within the last 9m",
+		"Prometheus has no metrics")
 
 	w.write("paths/policy.yaml", `apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: no-admin}
 spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], rules: [{to: [{operation: {paths: [/admin], ports: ["80"]}}]}]}`)
-	fake.Eventually(t, "CANNOT TELL", func() error { return w.try(ready+" -f paths/", 2, "CANNOT TELL", "depends on the path") })
+	fake.Eventually(t, "CANNOT TELL", func() error {
+		return w.try(ready+" -f paths/", 2, "CANNOT TELL", "depends on the path")
+	})
 
 	if status := callEcho(t, m, "sleep.other"); status != http.StatusOK {
 		t.Fatalf("a dry-run policy resulted in status %d", status)

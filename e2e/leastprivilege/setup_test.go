@@ -103,7 +103,8 @@ func (w *workspace) startPrometheus(config string, args ...string) {
 	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	testutil.NoError(t, errors.Join(err, l.Close()))
 	w.prometheusURL = "http://" + l.Addr().String()
-	args = append(args, "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--storage.tsdb.retention.time=60d", "--web.listen-address="+l.Addr().String())
+	args = append(args, "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--storage.tsdb.retention.time=60d",
+		"--web.listen-address="+l.Addr().String())
 	cmd := exec.CommandContext(t.Context(), "prometheus", args...)
 	var log bytes.Buffer
 	cmd.Dir, cmd.Stderr = w.dir, &log

@@ -95,12 +95,15 @@ extensionProviders:
 	foreignIdentity, err := ca.Issue("default", "waypoint")
 	testutil.NoError(t, err)
 	withCertificate := identity.NewStore(identity.StoreOptions{})
-	testutil.NoError(t, errors.Join(withCertificate.SetWorkloadCertificate(foreignIdentity.CertPEM, foreignIdentity.KeyPEM), withCertificate.SetAnchors(ca.RootPEM)))
+	testutil.NoError(t, errors.Join(withCertificate.SetWorkloadCertificate(foreignIdentity.CertPEM,
+		foreignIdentity.KeyPEM), withCertificate.SetAnchors(ca.RootPEM)))
 	listen := func(netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }
 	pods := map[string]*waypoint.Server{"main": m.Server}
 	withLowFileLimit(t, func() { pods["without-files"] = newExtraWaypoint(t, m, withCertificate, listen) }) // the others could not connect meanwhile
 	pods["uncertified"] = newExtraWaypoint(t, m, identity.NewStore(identity.StoreOptions{}), listen)
-	pods["without-port"] = newExtraWaypoint(t, m, withCertificate, func(netip.AddrPort) (net.Listener, error) { return nil, errors.New("address already in use") })
+	pods["without-port"] = newExtraWaypoint(t, m, withCertificate, func(netip.AddrPort) (net.Listener, error) {
+		return nil, errors.New("address already in use")
+	})
 	for _, s := range pods {
 		if s != m.Server {
 			go func() { _ = s.Run(t.Context()) }() // ends with the test
@@ -127,13 +130,17 @@ extensionProviders:
 		_, _ = io.ReadAll(c)
 		_ = c.Close()
 	}
-	fake.Eventually(t, "the broken route is held back", func() error { return checkMetricLine(t, m.Server, `waypoint_config_behind{serves="last_good"} 1`) })
+	fake.Eventually(t, "the broken route is held back", func() error {
+		return checkMetricLine(t, m.Server, `waypoint_config_behind{serves="last_good"} 1`)
+	})
 	fake.Eventually(t, "no port", func() error {
 		return checkMetricLine(t, pods["without-port"], `waypoint_problems{problem="port_closed"} 1`)
 	})
 	m.Istiod.Stop()
 	for _, s := range []string{"istiod_away", "clients_refused", "service_down"} {
-		fake.Eventually(t, s, func() error { return checkMetricLine(t, m.Server, `waypoint_problems{problem="`+s+`"} 1`) })
+		fake.Eventually(t, s, func() error {
+			return checkMetricLine(t, m.Server, `waypoint_problems{problem="`+s+`"} 1`)
+		})
 	}
 	fake.Eventually(t, "no certificate", func() error {
 		return checkMetricLine(t, pods["uncertified"], `waypoint_problems{problem="certificate"} 1`)
@@ -157,10 +164,13 @@ extensionProviders:
 }
 
 // another starts a waypoint beside that of the mesh, with the same configuration.
-func newExtraWaypoint(t *testing.T, m *fake.Mesh, store *identity.Store, listen func(netip.AddrPort) (net.Listener, error)) *waypoint.Server {
+func newExtraWaypoint(
+	t *testing.T, m *fake.Mesh, store *identity.Store, listen func(netip.AddrPort) (net.Listener, error),
+) *waypoint.Server {
 	t.Helper()
 	s, err := waypoint.New(waypoint.Config{
-		Node: m.Server.Node(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: store, Listen: listen, Logger: slog.New(slog.DiscardHandler),
+		Node: m.Server.Node(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: store,
+		Listen: listen, Logger: slog.New(slog.DiscardHandler),
 	})
 	testutil.NoError(t, err)
 	return s
@@ -234,13 +244,18 @@ func evaluateAlerts(t *testing.T, before, after map[string]scrapedSample) map[st
 	db, err := tsdb.Open(t.TempDir(), slog.New(slog.DiscardHandler), nil, tsdb.DefaultOptions(), nil)
 	testutil.NoError(t, err)
 	defer func() { testutil.NoError(t, db.Close()) }()
-	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute})
+	engine := promql.NewEngine(promql.EngineOpts{
+		MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute,
+	})
 	manager := rules.NewManager(&rules.ManagerOptions{
-		QueryFunc: rules.EngineQueryFunc(engine, db), NotifyFunc: func(context.Context, string, ...*rules.Alert) {}, Context: t.Context(), AppendableV2: db, Queryable: db,
-		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(), Parser: parser.NewParser(parser.Options{}), NameValidationScheme: model.LegacyValidation,
+		QueryFunc: rules.EngineQueryFunc(engine, db), NotifyFunc: func(context.Context, string, ...*rules.Alert) {},
+		Context: t.Context(), AppendableV2: db, Queryable: db,
+		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
+		Parser: parser.NewParser(parser.Options{}), NameValidationScheme: model.LegacyValidation,
 	})
 	const interval = 15 * time.Second
-	groups, errs := manager.LoadGroups(interval, labels.EmptyLabels(), "", nil, false, "../../charts/waypoint/alerts.yaml")
+	groups, errs := manager.LoadGroups(interval, labels.EmptyLabels(), "", nil, false,
+		"../../charts/waypoint/alerts.yaml")
 	testutil.NoError(t, errors.Join(errs...))
 	start := time.Now().Add(-12 * time.Minute)
 	firing := map[string]bool{}

@@ -36,7 +36,8 @@ func TestAlertRulesMatchMetrics(t *testing.T) {
 
 	page, err := os.ReadFile("../../docs/guides/alerts.md")
 	testutil.NoError(t, err)
-	groups, errs := rulefmt.ParseFile("../../charts/waypoint/alerts.yaml", false, model.LegacyValidation, parser.NewParser(parser.Options{}), slog.Default())
+	groups, errs := rulefmt.ParseFile("../../charts/waypoint/alerts.yaml", false, model.LegacyValidation,
+		parser.NewParser(parser.Options{}), slog.Default())
 	for _, err := range errs {
 		t.Fatal(err)
 	}

@@ -27,7 +27,8 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 			return fmt.Errorf("no series")
 		}
 		checkLabels(t, "istio_requests_total", labels, map[string]string{
-			"source_workload": "caller", "source_app": "caller", "source_version": "v3", "source_canonical_service": "caller",
+			"source_workload": "caller", "source_app": "caller", "source_version": "v3",
+			"source_canonical_service":  "caller",
 			"source_canonical_revision": "v3", "source_cluster": "west",
 			"source_workload_namespace": "default", // the certificate's goes before what is said
 			"destination_workload":      "echo-v1",
@@ -41,7 +42,8 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 		}
 	}
 	for _, e := range m.Server.Report().UnsupportedFields {
-		if e.Class.String() != "inert" && e.Class.String() != "honoured" && (strings.Contains(e.Path, "peer_metadata") || strings.Contains(e.Path, "TunnelingConfig")) {
+		if e.Class.String() != "inert" && e.Class.String() != "honoured" &&
+			(strings.Contains(e.Path, "peer_metadata") || strings.Contains(e.Path, "TunnelingConfig")) {
 			t.Errorf("census: %v %s: %s", e.Class, e.Path, e.Reason)
 		}
 	}

@@ -25,10 +25,12 @@ var optionalDashboardMetrics = map[string]string{
 // subjects are what the dashboard has to be about.
 var requiredDashboardMetrics = []string{
 	"waypoint_heap_bytes", "waypoint_goroutines", "istio_agent_process_resident_memory_bytes",
-	"waypoint_config_age_seconds", "waypoint_config_version", "waypoint_config_compile_seconds", "waypoint_xds_received_bytes_total",
+	"waypoint_config_age_seconds", "waypoint_config_version", "waypoint_config_compile_seconds",
+	"waypoint_xds_received_bytes_total",
 	"waypoint_window_budget_bytes", "waypoint_window_grown_bytes", "waypoint_window_queued_bytes",
 	"waypoint_upstream_requests_active", "waypoint_upstream_connections_active", "waypoint_endpoints",
-	"waypoint_config_fields", "waypoint_config_refusals", "waypoint_authz_decisions_total", "waypoint_telemetry_series_overflow_total",
+	"waypoint_config_fields", "waypoint_config_refusals", "waypoint_authz_decisions_total",
+	"waypoint_telemetry_series_overflow_total",
 }
 
 // Each query of our dashboard names metrics and labels that a scrape has, and gets an answer; so does each variable.
@@ -57,7 +59,8 @@ func TestChartDashboard(t *testing.T) {
 	for _, v := range d.Templating.List {
 		known["$"+v.Name] = ".*"
 		if v.Type == "query" {
-			metric, label, _ := strings.Cut(strings.TrimSuffix(strings.TrimPrefix(v.Definition, "label_values("), ")"), ", ")
+			metric, label, _ := strings.Cut(strings.TrimSuffix(strings.TrimPrefix(v.Definition, "label_values("), ")"),
+				", ")
 			got := p.labelSets(variables.ReplaceAllStringFunc(metric, func(name string) string { return known[name] }))
 			if len(got) == 0 || got[0][label] == "" {
 				t.Errorf("variable %s: %s has no label %s", v.Name, metric, label)
@@ -125,7 +128,8 @@ func checkSelector(t *testing.T, p *promServer, panel string, v *parser.VectorSe
 		return
 	}
 	for _, m := range v.LabelMatchers {
-		if m.Name != model.MetricNameLabel && !slices.ContainsFunc(got, func(s map[string]string) bool { return s[m.Name] != "" }) {
+		if m.Name != model.MetricNameLabel &&
+			!slices.ContainsFunc(got, func(s map[string]string) bool { return s[m.Name] != "" }) {
 			t.Errorf("%s: %s has no label %s", panel, v.Name, m.Name)
 		}
 	}

@@ -12,15 +12,20 @@ import (
 // share nothing with the code that is tested: a name that changes there is missed here. Users' dashboards, alerts and recording rules
 // are made of these names.
 const (
-	contractPeerLabels = "reporter source_workload source_canonical_service source_canonical_revision source_workload_namespace source_principal " +
-		"source_app source_version source_cluster destination_workload destination_workload_namespace destination_principal destination_app " +
-		"destination_version destination_service destination_canonical_service destination_canonical_revision destination_service_name " +
+	contractPeerLabels = "reporter source_workload source_canonical_service source_canonical_revision " +
+		"source_workload_namespace source_principal " +
+		"source_app source_version source_cluster destination_workload destination_workload_namespace " +
+		"destination_principal destination_app " +
+		"destination_version destination_service destination_canonical_service destination_canonical_revision " +
+		"destination_service_name " +
 		"destination_service_namespace destination_cluster"
-	contractHTTPLabels = contractPeerLabels + " request_protocol response_code grpc_response_status response_flags connection_security_policy"
-	contractTCPLabels  = contractPeerLabels + " request_protocol response_flags connection_security_policy"
+	contractHTTPLabels = contractPeerLabels +
+		" request_protocol response_code grpc_response_status response_flags connection_security_policy"
+	contractTCPLabels = contractPeerLabels + " request_protocol response_flags connection_security_policy"
 
 	// contractBounds are Envoy's default bounds of buckets, as they are written.
-	contractBucketBounds = "0.5 1 5 10 25 50 100 250 500 1000 2500 5000 10000 30000 60000 300000 600000 1800000 3600000 +Inf"
+	contractBucketBounds = "0.5 1 5 10 25 50 100 250 500 1000 2500 5000 10000 30000 60000 300000 600000 1800000 " +
+		"3600000 +Inf"
 )
 
 var contractMetrics = []struct {
@@ -44,13 +49,17 @@ var contractMetrics = []struct {
 var contractOtherMetrics = []string{
 	"envoy_cluster_upstream_cx_active", // {cluster_name="xds-grpc"}: the control plane dashboard
 	"envoy_cluster_manager_cds_update_success", "envoy_cluster_manager_cds_update_rejected",
-	"envoy_listener_manager_lds_update_success", "envoy_listener_manager_lds_update_rejected", "envoy_listener_manager_workers_started",
-	"envoy_server_state", "envoy_server_live", "envoy_server_uptime", "envoy_server_memory_allocated", "envoy_server_memory_heap_size",
+	"envoy_listener_manager_lds_update_success", "envoy_listener_manager_lds_update_rejected",
+	"envoy_listener_manager_workers_started",
+	"envoy_server_state", "envoy_server_live", "envoy_server_uptime", "envoy_server_memory_allocated",
+	"envoy_server_memory_heap_size",
 	"envoy_server_days_until_first_cert_expiring",
-	"istio_agent_istiod_connection_failures", "istio_agent_istiod_connection_terminations", "istio_agent_xds_proxy_requests", "istio_agent_xds_proxy_responses",
+	"istio_agent_istiod_connection_failures", "istio_agent_istiod_connection_terminations",
+	"istio_agent_xds_proxy_requests", "istio_agent_xds_proxy_responses",
 	"istio_agent_cert_expiry_seconds", "istio_agent_scrapes_total", "istio_agent_startup_duration_seconds",
 	"istio_agent_go_goroutines", "istio_agent_go_memstats_alloc_bytes", "istio_agent_process_cpu_seconds_total",
-	"istio_agent_process_resident_memory_bytes", "istio_agent_process_start_time_seconds", "istio_agent_process_virtual_memory_bytes",
+	"istio_agent_process_resident_memory_bytes", "istio_agent_process_start_time_seconds",
+	"istio_agent_process_virtual_memory_bytes",
 }
 
 func checkContract(t *testing.T, text string, families map[string]*dto.MetricFamily) {
@@ -71,7 +80,8 @@ func checkContract(t *testing.T, text string, families map[string]*dto.MetricFam
 			}
 			checkLabelValues(t, want.name, m)
 		}
-		if !strings.Contains(text, "# TYPE "+want.name+" "+want.kind+"\n") || strings.Contains(text, "# HELP "+want.name+" ") {
+		if !strings.Contains(text, "# TYPE "+want.name+" "+want.kind+"\n") ||
+			strings.Contains(text, "# HELP "+want.name+" ") {
 			t.Errorf("%s: not one TYPE line and no HELP line, as from Envoy", want.name)
 		}
 		if want.kind == "histogram" {
@@ -102,8 +112,9 @@ func labelNames(m *dto.Metric) string {
 func checkLabelValues(t *testing.T, metric string, m *dto.Metric) {
 	t.Helper()
 	allowedValues := map[string][]string{
-		"reporter": {"waypoint"}, "request_protocol": {"http", "grpc", "tcp"}, "connection_security_policy": {"mutual_tls", "none", "unknown"},
-		"component": {"proxy"},
+		"reporter": {"waypoint"}, "request_protocol": {"http", "grpc", "tcp"},
+		"connection_security_policy": {"mutual_tls", "none", "unknown"},
+		"component":                  {"proxy"},
 	}
 	value := map[string]string{}
 	for _, l := range m.GetLabel() {
@@ -114,7 +125,8 @@ func checkLabelValues(t *testing.T, metric string, m *dto.Metric) {
 	}
 	for name, v := range value {
 		grpc := name == "grpc_response_status"
-		if v == "" && (!grpc || value["request_protocol"] == "grpc") || grpc && v != "" && value["request_protocol"] != "grpc" {
+		if v == "" && (!grpc || value["request_protocol"] == "grpc") ||
+			grpc && v != "" && value["request_protocol"] != "grpc" {
 			t.Errorf("%s: %s is %q in %v", metric, name, v, m)
 		}
 	}

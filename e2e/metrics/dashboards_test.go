@@ -74,8 +74,10 @@ func readDashboard(t *testing.T, b []byte) (title string, queries []dashboardQue
 // fill puts what a user would choose for the variables of Istio's dashboards. The variable for the reporter offers source and
 // destination; waypoint is typed in, or given in the address (var-qrep=waypoint).
 func fillVariables(expr string) string {
-	return strings.NewReplacer(`source_workload=~"$workload"`, `source_workload=~"sleep"`, "$__rate_interval", "1m", "$__interval", "1m", "$qrep", "waypoint", "$service", "echo-v2.default.svc.cluster.local",
-		"$srcns", ".*", "$srcwl", ".*", "$srccluster", ".*", "$dstns", ".*", "$dstwl", ".*", "$dstcluster", ".*", "$dstsvc", ".*",
+	return strings.NewReplacer(`source_workload=~"$workload"`, `source_workload=~"sleep"`, "$__rate_interval", "1m",
+		"$__interval", "1m", "$qrep", "waypoint", "$service", "echo-v2.default.svc.cluster.local",
+		"$srcns", ".*", "$srcwl", ".*", "$srccluster", ".*", "$dstns", ".*", "$dstwl", ".*", "$dstcluster", ".*",
+		"$dstsvc", ".*",
 		"$namespace", "default", "$workload", "echo-v2", "$adhoc", "").Replace(expr)
 }
 
@@ -162,13 +164,16 @@ func TestIstioDashboards(t *testing.T) {
 			t.Errorf("job %s: few requests", job)
 		}
 	}
-	if len(p.labelSets(`istio_agent_go_goroutines{job="envoy-stats"}`)) != 0 || len(p.labelSets(`istio_agent_go_goroutines{job="`+istioJob+`",pod="waypoint-abc",namespace="default"}`)) != 1 {
+	if len(p.labelSets(`istio_agent_go_goroutines{job="envoy-stats"}`)) != 0 ||
+		len(p.labelSets(`istio_agent_go_goroutines{job="`+istioJob+`",pod="waypoint-abc",namespace="default"}`)) != 1 {
 		t.Error("the agent's metrics are on 15020 alone")
 	}
 
 	// How many queries of each dashboard must have an answer: a dashboard that no longer asks for what we have would say nothing.
-	least := map[string]int{"istio-mesh-dashboard.gen.json": 12, "istio-service-dashboard.json": 27, "istio-workload-dashboard.json": 27,
-		"istio-performance-dashboard.json": 1, "pilot-dashboard.gen.json": 1, "istio-extension-dashboard.json": 0, "ztunnel-dashboard.gen.json": 0}
+	least := map[string]int{"istio-mesh-dashboard.gen.json": 12, "istio-service-dashboard.json": 27,
+		"istio-workload-dashboard.json":    27,
+		"istio-performance-dashboard.json": 1, "pilot-dashboard.gen.json": 1, "istio-extension-dashboard.json": 0,
+		"ztunnel-dashboard.gen.json": 0}
 	dir := filepath.Join(istioDir(t), "manifests/addons/dashboards")
 	files, err := filepath.Glob(dir + "/*.json")
 	testutil.NoError(t, err)
@@ -235,29 +240,42 @@ func checkKialiQueries(t *testing.T, p *promServer) {
 			t.Errorf("%v have no value: %s", slices.Sorted(maps.Keys(missing)), text)
 		}
 	}
-	for _, direction := range []string{`destination_service_namespace="default"`, `source_workload_namespace="default"`, `source_workload_namespace!="default",destination_workload_namespace="default"`} {
+	for _, direction := range []string{
+		`destination_service_namespace="default"`, `source_workload_namespace="default"`,
+		`source_workload_namespace!="default",destination_workload_namespace="default"`,
+	} {
 		checkQuery(from, `sum(rate(istio_requests_total{%s,%s}[60s])) by (%s) > 0`, scope, direction, from)
 	}
-	checkQuery(http, `sum(rate(istio_requests_total{%s,destination_service_namespace="default"}[60s])) by (%s) > 0`, scope, http)
-	checkQuery(tcp, `sum(rate(istio_tcp_sent_bytes_total{%s,destination_service_namespace="default"}[60s])) by (%s) > 0`, scope, tcp)
-	checkQuery(tcp, `sum(rate(istio_tcp_received_bytes_total{%s,destination_service_namespace="default"}[60s])) by (%s) > 0`, scope, tcp)
+	checkQuery(http,
+		`sum(rate(istio_requests_total{%s,destination_service_namespace="default"}[60s])) by (%s) > 0`, scope, http)
+	checkQuery(tcp,
+		`sum(rate(istio_tcp_sent_bytes_total{%s,destination_service_namespace="default"}[60s])) by (%s) > 0`,
+		scope, tcp)
+	checkQuery(tcp,
+		`sum(rate(istio_tcp_received_bytes_total{%s,destination_service_namespace="default"}[60s])) by (%s) > 0`,
+		scope, tcp)
 	checkQuery(from+","+to, `sum(rate(istio_request_messages_total{%s}[60s])) by (%s,%s) > 0`, scope, from, to)
 	checkQuery(from+","+to, `sum(rate(istio_response_messages_total{%s}[60s])) by (%s,%s) > 0`, scope, from, to)
 	checkQuery("source_principal,destination_principal,connection_security_policy",
 		`sum(rate(istio_requests_total{%s}[60s])) by (source_principal,destination_principal,connection_security_policy) > 0`, scope)
 	for _, quantile := range []string{"0.5", "0.95", "0.99", "0.999"} {
-		checkQuery(to, `histogram_quantile(%s, sum(rate(istio_request_duration_milliseconds_bucket{%s,destination_service_namespace="default"}[60s])) by (le,%s)) > 0`, quantile, scope, to)
+		checkQuery(to,
+			`histogram_quantile(%s, sum(rate(istio_request_duration_milliseconds_bucket{%s,destination_service_namespace="default"}[60s])) by (le,%s)) > 0`, quantile, scope, to)
 	}
-	checkQuery(to, `sum(rate(istio_request_duration_milliseconds_sum{%s}[60s])) by (%s) / sum(rate(istio_request_duration_milliseconds_count{%s}[60s])) by (%s)`, scope, to, scope, to)
+	checkQuery(to,
+		`sum(rate(istio_request_duration_milliseconds_sum{%s}[60s])) by (%s) / sum(rate(istio_request_duration_milliseconds_count{%s}[60s])) by (%s)`, scope, to, scope, to)
 	for _, metric := range []string{"istio_request_bytes", "istio_response_bytes"} {
-		checkQuery("request_protocol", `histogram_quantile(0.9, sum(rate(%s_bucket{%s}[60s])) by (le,request_protocol))`, metric, scope)
+		checkQuery("request_protocol",
+			`histogram_quantile(0.9, sum(rate(%s_bucket{%s}[60s])) by (le,request_protocol))`, metric, scope)
 		checkQuery("request_protocol", `sum(rate(%s_sum{%s}[60s])) by (request_protocol)`, metric, scope)
 	}
 	for _, metric := range []string{"istio_tcp_connections_opened_total", "istio_tcp_connections_closed_total"} {
 		checkQuery("destination_workload", `sum(rate(%s{%s}[60s])) by (destination_workload) > 0`, metric, scope)
 	}
 	// Its "Envoy" tab is found by the first of these.
-	for _, metric := range []string{"envoy_server_uptime", "envoy_server_memory_allocated", "envoy_server_memory_heap_size"} {
+	for _, metric := range []string{
+		"envoy_server_uptime", "envoy_server_memory_allocated", "envoy_server_memory_heap_size",
+	} {
 		checkQuery("pod", `sum(%s{namespace="default"}) by (pod)`, metric)
 	}
 }

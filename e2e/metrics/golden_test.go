@@ -44,7 +44,9 @@ func runTraffic(t *testing.T) *fake.Mesh {
 func recordedRequestCount(t *testing.T, m *fake.Mesh) uint64 {
 	t.Helper()
 	families, least := parseMetrics(t, scrapeRegistry(t, m)), uint64(math.MaxUint64)
-	for _, name := range []string{"istio_requests_total", "istio_request_duration_milliseconds", "istio_request_bytes", "istio_response_bytes"} {
+	for _, name := range []string{
+		"istio_requests_total", "istio_request_duration_milliseconds", "istio_request_bytes", "istio_response_bytes",
+	} {
 		n := uint64(0)
 		for _, s := range families[name].GetMetric() {
 			n += uint64(s.GetCounter().GetValue()) + s.GetHistogram().GetSampleCount()
@@ -84,7 +86,8 @@ func TestScrape(t *testing.T) {
 // difference is a difference in what dashboards show: run with -update only if that is meant.
 func checkGolden(t *testing.T, families map[string]*dto.MetricFamily) {
 	var b strings.Builder
-	b.WriteString("What port 15020 says after traffic.txt. Label sets are written one to a paragraph, with the metrics that have them; of histograms, the\n" +
+	b.WriteString("What port 15020 says after traffic.txt. Label sets are written one to a paragraph, with the " +
+		"metrics that have them; of histograms, the\n" +
 		"number of observations. Other metrics that Istio's proxy has are listed by name, type and labels.\n\n")
 	writeIstioMetrics(&b, families)
 	writeOtherMetrics(&b, families)

@@ -93,12 +93,16 @@ func TestMergedTelemetry(t *testing.T) {
 	labels, _ := findSeries(t, families, "istio_requests_total", "echo-v2")
 	checkLabels(t, "istio_requests_total", labels, map[string]string{
 		"level": "namespace", "only_mesh": "yes", "source_cluster": "back",
-		"x_tenant": "unknown", "a_constant": "c", "destination_port": "80", "request_host": "echo-v2", "operation": "unknown", "not_a_bool": "unknown",
-		"sum": "2", "floating": "0.5", "served": "true", "agent": "go", "chain": "inbound-vip|80|http|echo-v2.default.svc.cluster.local",
-		"label": "sleep", "missing": "unknown", "port": "80", "took": "soon", "tls": "true", "nowhere": "false", "old_syntax": "unknown",
+		"x_tenant": "unknown", "a_constant": "c", "destination_port": "80", "request_host": "echo-v2",
+		"operation": "unknown", "not_a_bool": "unknown",
+		"sum": "2", "floating": "0.5", "served": "true", "agent": "go",
+		"chain": "inbound-vip|80|http|echo-v2.default.svc.cluster.local",
+		"label": "sleep", "missing": "unknown", "port": "80", "took": "soon", "tls": "true", "nowhere": "false",
+		"old_syntax": "unknown",
 	}, "taken_back", "destination_cluster", "x-tenant")
 	labels, _ = findSeries(t, families, "istio_request_duration_milliseconds", "echo-v2")
-	checkLabels(t, "istio_request_duration_milliseconds", labels, map[string]string{"level": "mesh", "taken_back": "yes"}, "source_cluster", "sum")
+	checkLabels(t, "istio_request_duration_milliseconds", labels,
+		map[string]string{"level": "mesh", "taken_back": "yes"}, "source_cluster", "sum")
 	if _, s := findSeries(t, families, "istio_request_bytes", "echo-v2"); s == nil {
 		t.Error("istio_request_bytes is not switched on again")
 	}

@@ -29,7 +29,10 @@ const (
 
 // statsURLs are where the metrics are, by port.
 func statsURLs(a *admin.Server) map[string]string {
-	return map[string]string{"15090": "http://" + a.PrometheusAddr().String() + "/stats/prometheus", "15020": "http://" + a.StatusAddr().String() + "/stats/prometheus"}
+	return map[string]string{
+		"15090": "http://" + a.PrometheusAddr().String() + "/stats/prometheus",
+		"15020": "http://" + a.StatusAddr().String() + "/stats/prometheus",
+	}
 }
 
 // ask returns what Prometheus' own parser makes of a port's answer: the values of series, and the exemplars.
@@ -66,7 +69,8 @@ func scrapeAndParse(t *testing.T, url, accept string) (samples map[string]float6
 		_, _, samples[l.String()] = p.Series()
 		var x exemplar.Exemplar
 		if p.Exemplar(&x) {
-			exemplars = append(exemplars, fmt.Sprint(l.Get("__name__"), " of ", l.Get("destination_service_name"), " ", x.Labels.String()))
+			exemplars = append(exemplars,
+				fmt.Sprint(l.Get("__name__"), " of ", l.Get("destination_service_name"), " ", x.Labels.String()))
 			if le := l.Get("le"); !x.HasTs || x.Value < 0 {
 				t.Errorf("an exemplar of le %s has the value %v, time %v", le, x.Value, x.HasTs)
 			}
@@ -143,7 +147,11 @@ spec:
 
 // From a bucket of the latency histogram to the trace of a request that is in it.
 func TestExemplars(t *testing.T) {
-	m := fake.Start(t, fake.Options{Manifests: tracedServiceYAML, MeshConfig: "extensionProviders: [{name: zipkin, zipkin: {service: zipkin.default.svc.cluster.local, port: 9411}}]"})
+	m := fake.Start(t, fake.Options{
+		Manifests: tracedServiceYAML,
+		MeshConfig: "extensionProviders: [{name: zipkin, zipkin: {service: zipkin.default.svc.cluster.local, " +
+			"port: 9411}}]",
+	})
 	const trace = "0af7651916cd43dd8448eb211c80319c"
 	for _, address := range []string{"10.96.0.11:80", "10.96.0.12:80"} { // requests to the second are not traced
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://echo/", nil)

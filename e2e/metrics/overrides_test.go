@@ -100,7 +100,9 @@ spec:
 `
 
 // of returns the labels of the series of a metric for a service, and fails if there is not exactly one.
-func findSeries(t *testing.T, families map[string]*dto.MetricFamily, metric, service string) (labels map[string]string, series *dto.Metric) {
+func findSeries(
+	t *testing.T, families map[string]*dto.MetricFamily, metric, service string,
+) (labels map[string]string, series *dto.Metric) {
 	t.Helper()
 	for _, m := range families[metric].GetMetric() {
 		l := map[string]string{}
@@ -163,14 +165,18 @@ func TestTelemetryOverrides(t *testing.T) {
 	})
 	labels, _ := findSeries(t, families, "istio_requests_total", "echo-v1")
 	checkLabels(t, "istio_requests_total of echo-v1", labels, map[string]string{
-		"mesh": "blue", "method": "GET", "path": "/a/b", "host": "shop.example", "tenant": "unknown", "has_tenant": "no", "outcome": "good",
-		"caller": "sleep", "callee": "echo-v1", "principal": "spiffe://cluster.local/ns/default/sa/sleep", "nonsense": "unknown",
+		"mesh": "blue", "method": "GET", "path": "/a/b", "host": "shop.example", "tenant": "unknown",
+		"has_tenant": "no", "outcome": "good",
+		"caller": "sleep", "callee": "echo-v1", "principal": "spiffe://cluster.local/ns/default/sa/sleep",
+		"nonsense":       "unknown",
 		"source_version": "overridden", "source_workload": "sleep", "response_code": "200",
 	}, "source_app", "source_canonical_revision", "client_only")
 	labels, _ = findSeries(t, families, "istio_requests_total", "echo-v2")
-	checkLabels(t, "istio_requests_total of echo-v2", labels, map[string]string{"mesh": "blue", "source_app": "sleep", "source_version": "v7"}, "method")
+	checkLabels(t, "istio_requests_total of echo-v2", labels,
+		map[string]string{"mesh": "blue", "source_app": "sleep", "source_version": "v7"}, "method")
 	labels, _ = findSeries(t, families, "istio_request_duration_milliseconds", "echo-v1")
-	checkLabels(t, "istio_request_duration_milliseconds of echo-v1", labels, map[string]string{"mesh": "blue", "source_app": "sleep"}, "destination_principal", "method")
+	checkLabels(t, "istio_request_duration_milliseconds of echo-v1", labels,
+		map[string]string{"mesh": "blue", "source_app": "sleep"}, "destination_principal", "method")
 	if _, s := findSeries(t, families, "istio_request_bytes", "echo-v1"); s != nil {
 		t.Error("istio_request_bytes of echo-v1 is switched off")
 	}
@@ -192,7 +198,8 @@ func TestTelemetryOverrides(t *testing.T) {
 	fake.Eventually(t, "the overrides are gone", func() error {
 		request("10.96.0.11:80", "http://shop.example/a/b?c=d")
 		for _, s := range parseMetrics(t, scrapeRegistry(t, m))["istio_requests_total"].GetMetric() {
-			if text := formatLabels(s); strings.Contains(text, `destination_service_name="echo-v1"`) && strings.Contains(text, `source_app="sleep"`) && !strings.Contains(text, "method") {
+			if text := formatLabels(s); strings.Contains(text, `destination_service_name="echo-v1"`) &&
+				strings.Contains(text, `source_app="sleep"`) && !strings.Contains(text, "method") {
 				return nil
 			}
 		}
@@ -223,14 +230,16 @@ func testTCPOverrides(t *testing.T, m *fake.Mesh) {
 		t.Errorf("reported after %v, not 1 s", took)
 	}
 	labels, sent := findSeries(t, families, "istio_tcp_sent_bytes_total", "echo-v2")
-	checkLabels(t, "istio_tcp_sent_bytes_total", labels, map[string]string{"mesh": "blue", "address": "90", "source_app": "sleep"}, "source_workload")
+	checkLabels(t, "istio_tcp_sent_bytes_total", labels,
+		map[string]string{"mesh": "blue", "address": "90", "source_app": "sleep"}, "source_workload")
 	if sent.GetCounter().GetValue() != 18 {
 		t.Errorf("%v bytes were sent", sent.GetCounter().GetValue())
 	}
 	if _, s := findSeries(t, families, "istio_tcp_connections_opened_total", "echo-v2"); s != nil {
 		t.Error("istio_tcp_connections_opened_total is switched off")
 	}
-	if _, s := findSeries(t, families, "istio_tcp_connections_closed_total", "echo-v2"); s == nil || s.GetCounter().GetValue() != 0 {
+	if _, s := findSeries(t, families, "istio_tcp_connections_closed_total", "echo-v2"); s == nil ||
+		s.GetCounter().GetValue() != 0 {
 		t.Errorf("closed: %v", s)
 	}
 }

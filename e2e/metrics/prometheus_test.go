@@ -71,7 +71,10 @@ func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *promServer 
 	s.db, err = tsdb.Open(t.TempDir(), slog.New(slog.DiscardHandler), nil, tsdb.DefaultOptions(), nil)
 	testutil.NoError(t, err)
 	t.Cleanup(func() { testutil.NoError(t, s.db.Close()) })
-	s.engine = promql.NewEngine(promql.EngineOpts{MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute, EnableAtModifier: true, EnableNegativeOffset: true})
+	s.engine = promql.NewEngine(promql.EngineOpts{
+		MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute, EnableAtModifier: true,
+		EnableNegativeOffset: true,
+	})
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		real := map[string]net.Addr{podIP + ":15020": a.StatusAddr(), podIP + ":15090": a.PrometheusAddr()}[address]
 		if real == nil {
@@ -82,7 +85,9 @@ func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *promServer 
 	}
 	s.scraper, err = scrape.NewManager(&scrape.Options{
 		DiscoveryReloadInterval: model.Duration(10 * time.Millisecond),
-		HTTPClientOptions:       []commonconfig.HTTPClientOption{commonconfig.WithDialContextFunc(dial), commonconfig.WithKeepAlivesDisabled()},
+		HTTPClientOptions: []commonconfig.HTTPClientOption{
+			commonconfig.WithDialContextFunc(dial), commonconfig.WithKeepAlivesDisabled(),
+		},
 	}, slog.New(slog.DiscardHandler), nil, s.db, nil, prometheus.NewRegistry())
 	testutil.NoError(t, err)
 	testutil.NoError(t, s.scraper.ApplyConfig(scrapeConfig(t, jobs)))
@@ -124,7 +129,10 @@ func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 		t.Fatalf("jobs %q: %d are there", jobs, len(keep))
 	}
 	text, err := yaml.Marshal(map[string]any{
-		"global": map[string]any{"scrape_interval": scrapeInterval.String(), "scrape_timeout": scrapeInterval.String()}, "scrape_configs": keep,
+		"global": map[string]any{
+			"scrape_interval": scrapeInterval.String(), "scrape_timeout": scrapeInterval.String(),
+		},
+		"scrape_configs": keep,
 	})
 	testutil.NoError(t, err)
 	c, err := config.Load(string(text), slog.New(slog.DiscardHandler))
@@ -141,7 +149,8 @@ func discoveredTargets(t *testing.T) *targetgroup.Group {
 	testutil.NoError(t, err)
 	pod := objects.Deployments["default/waypoint"].Spec.Template
 	g := &targetgroup.Group{Source: "pod/default/waypoint", Labels: model.LabelSet{
-		"__meta_kubernetes_namespace": "default", "__meta_kubernetes_pod_name": "waypoint-abc", "__meta_kubernetes_pod_ip": podIP,
+		"__meta_kubernetes_namespace": "default", "__meta_kubernetes_pod_name": "waypoint-abc",
+		"__meta_kubernetes_pod_ip":    podIP,
 		"__meta_kubernetes_pod_phase": "Running", "__meta_kubernetes_pod_node_name": "node-1",
 	}}
 	odd := regexp.MustCompile(`[^a-zA-Z0-9_]`)
@@ -155,7 +164,8 @@ func discoveredTargets(t *testing.T) *targetgroup.Group {
 	for _, c := range pod.Spec.Containers {
 		for _, p := range c.Ports {
 			g.Targets = append(g.Targets, model.LabelSet{
-				"__address__":                               model.LabelValue(fmt.Sprintf("%s:%d", podIP, p.ContainerPort)),
+				"__address__": model.LabelValue(fmt.Sprintf("%s:%d", podIP,
+					p.ContainerPort)),
 				"__meta_kubernetes_pod_container_name":      model.LabelValue(c.Name),
 				"__meta_kubernetes_pod_container_port_name": model.LabelValue(p.Name),
 			})

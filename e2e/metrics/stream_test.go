@@ -47,11 +47,13 @@ func TestOpenStreamMessagesAreCounted(t *testing.T) {
 	count := func(want float64) {
 		t.Helper()
 		fake.Eventually(t, "messages", func() error {
-			labels, s := findSeries(t, parseMetrics(t, scrapeRegistry(t, m)), "istio_request_messages_total", "echo-grpc")
+			labels, s := findSeries(t, parseMetrics(t, scrapeRegistry(t, m)),
+				"istio_request_messages_total", "echo-grpc")
 			if got := s.GetCounter().GetValue(); got != want {
 				return fmt.Errorf("%v of %v are counted", got, want)
 			}
-			checkLabels(t, "istio_request_messages_total", labels, map[string]string{"source_workload": "sleep", "destination_workload": "echo-v1"})
+			checkLabels(t, "istio_request_messages_total", labels,
+				map[string]string{"source_workload": "sleep", "destination_workload": "echo-v1"})
 			return nil
 		})
 	}

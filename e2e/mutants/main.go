@@ -29,9 +29,13 @@ import (
 
 // groups are the packages that faults are planted in.
 var packageGroups = map[string][]string{
-	"access": {"authz", "authz/rbac", "authz/istio", "authz/httpauthz", "authz/grpcauthz", "waypoint/filters/rbac", "waypoint/filters/jwtauthn", "waypoint/filters/extauthz",
+	"access": {"authz", "authz/rbac", "authz/istio", "authz/httpauthz", "authz/grpcauthz", "waypoint/filters/rbac",
+		"waypoint/filters/jwtauthn", "waypoint/filters/extauthz",
 		"waypoint/identity"},
-	"path": {"waypoint/exchange", "waypoint/route", "waypoint/cluster", "waypoint/h1", "waypoint/h2", "waypoint/hbone", "waypoint/tcpproxy"},
+	"path": {
+		"waypoint/exchange", "waypoint/route", "waypoint/cluster", "waypoint/h1", "waypoint/h2", "waypoint/hbone",
+		"waypoint/tcpproxy",
+	},
 }
 
 // lineNumber is what changes of a fault when the code above it does.
@@ -51,9 +55,13 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", 1, "which sample")
 	flag.IntVar(&o.sampleSize, "n", 300, "how many faults in each group; 0: all")
 	flag.IntVar(&o.jobs, "j", runtime.NumCPU(), "how many at a time")
-	flag.StringVar(&o.groups, "in", "access,path", "the groups: access is what decides about it, path is what requests and their bytes go through; or folders of packages")
-	flag.BoolVar(&o.shortTestsOnly, "alone", false, "run the short tests of the package alone: much quicker, and more survive")
-	flag.StringVar(&o.survivorsFile, "again", "", "a file with the output of another run: only its survivors are planted, as far as the code still has them")
+	flag.StringVar(&o.groups, "in", "access,path",
+		"the groups: access is what decides about it, path is what requests and their bytes go through; or folders "+
+			"of packages")
+	flag.BoolVar(&o.shortTestsOnly, "alone", false,
+		"run the short tests of the package alone: much quicker, and more survive")
+	flag.StringVar(&o.survivorsFile, "again", "",
+		"a file with the output of another run: only its survivors are planted, as far as the code still has them")
 	flag.Parse()
 	if err := run(o); err != nil {
 		log.Fatal(err)
@@ -79,7 +87,9 @@ func run(o options) error {
 		}
 		survived := 0
 		for _, pkgDir := range dirs {
-			own := slices.DeleteFunc(slices.Clone(mutations), func(f mutation) bool { return f.file.pkg.relDir != pkgDir })
+			own := slices.DeleteFunc(slices.Clone(mutations), func(f mutation) bool {
+				return f.file.pkg.relDir != pkgDir
+			})
 			n, err := m.testMutations(ctx, own, o)
 			if err != nil {
 				return err
@@ -151,7 +161,8 @@ func (m *module) testMutations(ctx context.Context, mutations []mutation, o opti
 			killed, err = m.killsMutation(ctx, f, "-short", "-timeout", "2m", s.ImportPath)
 		}
 		if !killed && err == nil && !o.shortTestsOnly {
-			killed, err = m.killsMutation(ctx, f, append([]string{"-timeout", "5m", s.ImportPath}, m.importers[s.ImportPath]...)...)
+			killed, err = m.killsMutation(ctx, f,
+				append([]string{"-timeout", "5m", s.ImportPath}, m.importers[s.ImportPath]...)...)
 		}
 		if !killed && err == nil {
 			mu.Lock()

@@ -39,15 +39,20 @@ func newModule(ctx context.Context, dir string) (*module, error) {
 	if err != nil {
 		return nil, err
 	}
-	list := exec.CommandContext(ctx, "go", "list", "-export", "-deps", "-json=DepOnly,ImportPath,Dir,Export,GoFiles,Imports,TestImports,XTestImports", "./...")
+	list := exec.CommandContext(ctx, "go", "list", "-export", "-deps",
+		"-json=DepOnly,ImportPath,Dir,Export,GoFiles,Imports,TestImports,XTestImports", "./...")
 	list.Dir, list.Stderr = dir, os.Stderr
 	out, err := list.Output()
 	if err != nil {
 		return nil, fmt.Errorf("go list: %w", err)
 	}
-	m := &module{dir: dir, packages: map[string]*listedPackage{}, importers: map[string][]string{}, fileSet: token.NewFileSet()}
+	m := &module{
+		dir: dir, packages: map[string]*listedPackage{}, importers: map[string][]string{}, fileSet: token.NewFileSet(),
+	}
 	exports := map[string]string{}
-	m.importer = importer.ForCompiler(m.fileSet, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
+	m.importer = importer.ForCompiler(m.fileSet, "gc", func(path string) (io.ReadCloser, error) {
+		return os.Open(exports[path])
+	})
 	for d := json.NewDecoder(strings.NewReader(string(out))); d.More(); {
 		p := &listedPackage{}
 		if err := d.Decode(p); err != nil {

@@ -31,7 +31,8 @@ func (f mutation) mutatedSource() []byte {
 
 // operators are those that are easily taken for another.
 var operatorSwaps = map[token.Token]string{
-	token.LSS: "<=", token.LEQ: "<", token.GTR: ">=", token.GEQ: ">", token.EQL: "!=", token.NEQ: "==", token.LAND: "||", token.LOR: "&&", token.ADD: "-", token.SUB: "+",
+	token.LSS: "<=", token.LEQ: "<", token.GTR: ">=", token.GEQ: ">", token.EQL: "!=", token.NEQ: "==",
+	token.LAND: "||", token.LOR: "&&", token.ADD: "-", token.SUB: "+",
 }
 
 // faultsOf lists what may be planted in the functions of a file. Not all of it compiles.
@@ -42,7 +43,10 @@ func listMutations(file *sourceFile) []mutation {
 	add := func(kind string, from, to token.Pos, with string) {
 		line := file.tokenFile.Line(from)
 		shown, _, _ := strings.Cut(string(text[at(file.tokenFile.LineStart(line)):]), "\n")
-		all = append(all, mutation{file: file, node: node, line: line, kind: kind, startOffset: at(from), endOffset: at(to), replacement: with, sourceLine: strings.TrimSpace(shown)})
+		all = append(all, mutation{
+			file: file, node: node, line: line, kind: kind, startOffset: at(from), endOffset: at(to), replacement: with,
+			sourceLine: strings.TrimSpace(shown),
+		})
 	}
 	remove := func(kind string, n ast.Node) { add(kind, n.Pos(), n.End(), "") }
 	visit := func(n ast.Node) bool {

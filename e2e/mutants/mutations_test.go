@@ -16,7 +16,8 @@ func loadSingleFilePackage(t *testing.T, text string) *sourcePackage {
 	t.Helper()
 	dir, fileSet := t.TempDir(), token.NewFileSet()
 	writeModule(t, dir, map[string][]byte{"p.go": []byte(text)})
-	s, err := loadSourcePackage(&listedPackage{ImportPath: "p", Dir: dir, GoFiles: []string{"p.go"}}, "p", fileSet, importer.ForCompiler(fileSet, "source", nil))
+	s, err := loadSourcePackage(&listedPackage{ImportPath: "p", Dir: dir, GoFiles: []string{"p.go"}}, "p", fileSet,
+		importer.ForCompiler(fileSet, "source", nil))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +75,8 @@ func TestMutationsBehindSwitches(t *testing.T) {
 		} else if n := numbers[f]; n > 0 {
 			outcome = prints(n)
 		}
-		got += fmt.Sprintf("%s: %s => %s\n", f.kind, strings.TrimSpace(strings.Split(string(f.mutatedSource()), "\n")[f.line-1]), outcome)
+		got += fmt.Sprintf("%s: %s => %s\n", f.kind,
+			strings.TrimSpace(strings.Split(string(f.mutatedSource()), "\n")[f.line-1]), outcome)
 	}
 	if got != want {
 		t.Errorf("got\n%s", got)

@@ -31,8 +31,13 @@ type sourceFile struct {
 	outline   *ast.File // the tree without the bodies of functions
 }
 
-func loadSourcePackage(p *listedPackage, relDir string, fileSet *token.FileSet, importer types.Importer) (*sourcePackage, error) {
-	s := &sourcePackage{listedPackage: p, relDir: relDir, fileSet: fileSet, importer: importer, info: types.Info{Types: map[ast.Expr]types.TypeAndValue{}}}
+func loadSourcePackage(
+	p *listedPackage, relDir string, fileSet *token.FileSet, importer types.Importer,
+) (*sourcePackage, error) {
+	s := &sourcePackage{
+		listedPackage: p, relDir: relDir, fileSet: fileSet, importer: importer,
+		info: types.Info{Types: map[ast.Expr]types.TypeAndValue{}},
+	}
 	var trees []*ast.File
 	for _, name := range p.GoFiles {
 		f := &sourceFile{pkg: s, name: relDir + "/" + name, path: filepath.Join(p.Dir, name)}
@@ -57,8 +62,10 @@ func (s *sourcePackage) parse(path string, text []byte) (*ast.File, error) {
 
 // mistakes returns where the compiler would find fault with the package if these were its files.
 func (s *sourcePackage) typeErrors(trees []*ast.File) (all []types.Error) {
-	c := types.Config{Importer: s.importer, Error: func(err error) { all = append(all, err.(types.Error)) }} //nolint:errorlint // as documented
-	_, _ = c.Check(s.ImportPath, s.fileSet, trees, nil)                                                      // the first of all
+	c := types.Config{
+		Importer: s.importer, Error: func(err error) { all = append(all, err.(types.Error)) },
+	} //nolint:errorlint // as documented
+	_, _ = c.Check(s.ImportPath, s.fileSet, trees, nil) // the first of all
 	return all
 }
 

@@ -33,7 +33,9 @@ type suiteTest struct {
 }
 
 // newSuite compiles the tests into dir, and finds out which switches each reaches. Tests that fail by themselves would notice everything: that is an error.
-func (m *module) newSuite(ctx context.Context, s *sourcePackage, mutations []mutation, dir string, jobs int) (*switchedSuite, error) {
+func (m *module) newSuite(
+	ctx context.Context, s *sourcePackage, mutations []mutation, dir string, jobs int,
+) (*switchedSuite, error) {
 	files, numbers, err := s.withSwitches(mutations)
 	if err != nil {
 		return nil, err
@@ -46,14 +48,17 @@ func (m *module) newSuite(ctx context.Context, s *sourcePackage, mutations []mut
 	if out, err := m.goTest(ctx, "-overlay", overlay, "-c", "-o", u.binary, s.ImportPath); err != nil {
 		return nil, fmt.Errorf("%w: %s", err, out)
 	}
-	names, err := exec.CommandContext(ctx, u.binary, "-test.list", "^(Test|Fuzz|Example)").Output() //nolint:gosec // built above
+	names, err := exec.CommandContext(ctx, u.binary, "-test.list",
+		"^(Test|Fuzz|Example)").Output() //nolint:gosec // built above
 	if err != nil {
 		return nil, err
 	}
 	for name := range strings.FieldsSeq(string(names)) {
 		u.tests = append(u.tests, &suiteTest{name: name, reachedSwitches: map[int]bool{}})
 	}
-	err = forEachParallel(u.tests, 2*jobs, func(t *suiteTest) error { return u.recordCoverage(ctx, t, filepath.Join(dir, t.name)) }) // many of them wait
+	err = forEachParallel(u.tests, 2*jobs, func(t *suiteTest) error {
+		return u.recordCoverage(ctx, t, filepath.Join(dir, t.name))
+	}) // many of them wait
 	slices.SortFunc(u.tests, func(a, b *suiteTest) int { return cmp.Compare(a.duration, b.duration) })
 	return u, err
 }
@@ -76,14 +81,17 @@ func (u *switchedSuite) recordCoverage(ctx context.Context, t *suiteTest, log st
 }
 
 // run runs tests. One that hangs, or takes all memory, fails.
-func (u *switchedSuite) runTests(ctx context.Context, tests []*suiteTest, timeout time.Duration, env string) ([]byte, error) {
+func (u *switchedSuite) runTests(
+	ctx context.Context, tests []*suiteTest, timeout time.Duration, env string,
+) ([]byte, error) {
 	var names []string
 	for _, t := range tests {
 		names = append(names, t.name)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	c := exec.CommandContext(ctx, u.binary, "-test.short", "-test.failfast", "-test.parallel", "8", "-test.run", "^("+strings.Join(names, "|")+")$") //nolint:gosec // our own
+	c := exec.CommandContext(ctx, u.binary, "-test.short", "-test.failfast", "-test.parallel", "8", "-test.run",
+		"^("+strings.Join(names, "|")+")$") //nolint:gosec // our own
 	c.Dir, c.Env, c.WaitDelay = u.Dir, append(os.Environ(), env), time.Second
 	return c.CombinedOutput()
 }
@@ -117,7 +125,9 @@ func (u *switchedSuite) killsMutation(ctx context.Context, f mutation) (bool, er
 			return false, cmp.Or(ctx.Err(), err)
 		}
 		if failed {
-			i := slices.IndexFunc(batch, func(t *suiteTest) bool { return strings.Contains(string(out), "FAIL: "+t.name+" ") })
+			i := slices.IndexFunc(batch, func(t *suiteTest) bool {
+				return strings.Contains(string(out), "FAIL: "+t.name+" ")
+			})
 			u.lastKiller.Store(f.file, batch[max(i, 0)])
 			return true, nil
 		}

@@ -56,7 +56,9 @@ func mutantADD[T mutantNumber](n int, a, b T) T { return mutantPick(n, a-b, a+b)
 func mutantSUB[T mutantNumber](n int, a, b T) T { return mutantPick(n, a+b, a-b) }
 `
 
-var operatorHelperNames = map[token.Token]string{token.LSS: "LSS", token.LEQ: "LEQ", token.GTR: "GTR", token.GEQ: "GEQ", token.ADD: "ADD", token.SUB: "SUB"}
+var operatorHelperNames = map[token.Token]string{
+	token.LSS: "LSS", token.LEQ: "LEQ", token.GTR: "GTR", token.GEQ: "GEQ", token.ADD: "ADD", token.SUB: "SUB",
+}
 
 // wrap is text around a node. None has a line break, so that lines keep their numbers.
 type nodeWrapper struct {
@@ -71,7 +73,10 @@ func (f mutation) switchWrapper(n int) nodeWrapper {
 	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {
 		from, to := f.file.tokenFile.Offset(whole.Pos()), f.file.tokenFile.Offset(whole.End())
 		changed := string(f.file.src[from:f.startOffset]) + f.replacement + string(f.file.src[f.endOffset:to])
-		return nodeWrapper{node: whole, before: fmt.Sprintf("mutantPick[%s](%d, %s, ", f.file.typeString(f.file.pkg.info.TypeOf(whole)), n, changed), after: ")"}
+		return nodeWrapper{
+			node: whole, before: fmt.Sprintf("mutantPick[%s](%d, %s, ",
+				f.file.typeString(f.file.pkg.info.TypeOf(whole)), n, changed), after: ")",
+		}
 	}
 	switch node := f.node.(type) {
 	case *ast.IfStmt:
@@ -81,9 +86,15 @@ func (f mutation) switchWrapper(n int) nodeWrapper {
 		case token.EQL, token.NEQ:
 			return nodeWrapper{node: node, before: "((", after: ") != " + on + ")"}
 		case token.LAND, token.LOR: // by De Morgan, so that each side is written once
-			return nodeWrapper{node: node, before: "(((bool(", operator: ") != " + on + ") " + node.Op.String() + " (bool(", after: ") != " + on + ")) != " + on + ")"}
+			return nodeWrapper{
+				node: node, before: "(((bool(", operator: ") != " + on + ") " + node.Op.String() + " (bool(",
+				after: ") != " + on + ")) != " + on + ")",
+			}
 		}
-		return nodeWrapper{node: node, before: fmt.Sprintf("mutant%s(%d, ", operatorHelperNames[node.Op], n), operator: ",", after: ")"}
+		return nodeWrapper{
+			node: node, before: fmt.Sprintf("mutant%s(%d, ", operatorHelperNames[node.Op], n),
+			operator: ",", after: ")",
+		}
 	}
 	if path := f.enclosingNodes(); len(path) > 1 && isStmtHeader(path[len(path)-2]) {
 		return nodeWrapper{node: f.node, before: "func() { if !" + on + " { ", after: " } }()"}
@@ -146,7 +157,8 @@ func (f *sourceFile) applyWrappers(wraps []nodeWrapper) []byte {
 	}
 	var edits []edit
 	for i, w := range wraps {
-		edits = append(edits, edit{f.tokenFile.Offset(w.node.Pos()), 0, i + 1, w.before}, edit{f.tokenFile.Offset(w.node.End()), 0, -i - 1, w.after})
+		edits = append(edits, edit{f.tokenFile.Offset(w.node.Pos()), 0, i + 1, w.before},
+			edit{f.tokenFile.Offset(w.node.End()), 0, -i - 1, w.after})
 		if b, ok := w.node.(*ast.BinaryExpr); ok && w.operator != "" {
 			edits = append(edits, edit{f.tokenFile.Offset(b.OpPos), len(b.Op.String()), 0, w.operator})
 		}
@@ -162,13 +174,18 @@ func (f *sourceFile) applyWrappers(wraps []nodeWrapper) []byte {
 
 // withSwitches returns the files of the package, by their paths, with faults behind switches, and the numbers of those. A fault has none where that would not compile,
 // as in the length of an array.
-func (s *sourcePackage) withSwitches(mutations []mutation) (files map[string][]byte, numbers map[mutation]int, err error) {
+func (s *sourcePackage) withSwitches(
+	mutations []mutation,
+) (files map[string][]byte, numbers map[mutation]int, err error) {
 	numbers = map[mutation]int{}
 	for i, f := range mutations {
 		numbers[f] = i + 1
 	}
 	for {
-		files = map[string][]byte{filepath.Join(s.Dir, "mutants.go"): fmt.Appendf(nil, "package "+s.typesPkg.Name()+switchRuntimeSource, len(mutations)+1)}
+		files = map[string][]byte{
+			filepath.Join(s.Dir,
+				"mutants.go"): fmt.Appendf(nil, "package "+s.typesPkg.Name()+switchRuntimeSource, len(mutations)+1),
+		}
 		for _, file := range s.files {
 			var wraps []nodeWrapper
 			for _, f := range listMutations(file) { // which has outer ones first

@@ -30,7 +30,10 @@ func localityWeightedPolicy(name string) jsonObject {
 }
 
 func withPanicThreshold(percent float64) jsonObject {
-	return jsonObject{"lb_policy": "LEAST_REQUEST", "common_lb_config": jsonObject{"healthy_panic_threshold": jsonObject{"value": percent}}}
+	return jsonObject{
+		"lb_policy":        "LEAST_REQUEST",
+		"common_lb_config": jsonObject{"healthy_panic_threshold": jsonObject{"value": percent}},
+	}
 }
 
 func fractionalPercent(numerator int, denominator string) jsonObject {
@@ -52,50 +55,92 @@ func testCases() []testCase {
 	zones, zoneShares := []string{"weight=3 a b*2", "weight=1 c*9"}, fractions{"a": 0.25, "b": 0.5, "c": 0.25}
 	return []testCase{
 		{name: "least-request", cluster: least, endpoints: threeToOne, want: quarters},
-		{name: "least-request-canary", cluster: least, endpoints: []string{"a*95 b*5"}, want: fractions{"a": 0.95, "b": 0.05}},
-		{name: "least-request-three", cluster: least, endpoints: []string{"a*5 b*3 c*2"}, want: fractions{"a": 0.5, "b": 0.3, "c": 0.2}},
+		{
+			name: "least-request-canary", cluster: least, endpoints: []string{"a*95 b*5"},
+			want: fractions{"a": 0.95, "b": 0.05},
+		},
+		{
+			name: "least-request-three", cluster: least, endpoints: []string{"a*5 b*3 c*2"},
+			want: fractions{"a": 0.5, "b": 0.3, "c": 0.2},
+		},
 		// The effective weights are 3/(5+1) and 1.
-		{name: "least-request-busy", cluster: least, endpoints: threeToOne, activeRequests: busy, want: fractions{"a": 1.0 / 3, "b": 2.0 / 3}},
+		{
+			name: "least-request-busy", cluster: least, endpoints: threeToOne, activeRequests: busy,
+			want: fractions{"a": 1.0 / 3, "b": 2.0 / 3},
+		},
 		{
 			name: "least-request-all-busy", cluster: least, endpoints: threeToOne,
 			activeRequests: map[string]int{"a": 9, "b": 9}, want: quarters,
 		},
 		// With equal weights, the busy endpoint wins only if it is drawn twice.
-		{name: "least-request-equal-busy", cluster: least, endpoints: []string{"a*2 b*2"}, activeRequests: busy, want: fractions{"a": 0.25, "b": 0.75}},
+		{
+			name: "least-request-equal-busy", cluster: least, endpoints: []string{"a*2 b*2"}, activeRequests: busy,
+			want: fractions{"a": 0.25, "b": 0.75},
+		},
 		{name: "round-robin", cluster: robin, endpoints: threeToOne, want: quarters},
 		{name: "round-robin-busy", cluster: robin, endpoints: threeToOne, activeRequests: busy, want: quarters},
 		// RANDOM ignores endpoint weights.
 		{name: "random", cluster: random, endpoints: threeToOne, want: halves},
 		{name: "random-busy", cluster: random, endpoints: threeToOne, activeRequests: busy, want: halves},
 		{name: "ring-hash", cluster: ring, endpoints: threeToOne, action: hashed, want: quarters},
-		{name: "ring-hash-busy-without-key", cluster: ring, endpoints: threeToOne, activeRequests: busy, want: quarters},
+		{
+			name: "ring-hash-busy-without-key", cluster: ring, endpoints: threeToOne,
+			activeRequests: busy, want: quarters,
+		},
 		{name: "maglev", cluster: lbPolicy("MAGLEV"), endpoints: threeToOne, action: hashed, want: quarters},
-		{name: "maglev-busy-without-key", cluster: lbPolicy("MAGLEV"), endpoints: threeToOne, activeRequests: busy, want: quarters},
+		{
+			name: "maglev-busy-without-key", cluster: lbPolicy("MAGLEV"), endpoints: threeToOne,
+			activeRequests: busy, want: quarters,
+		},
 
-		{name: "locality-least-request", cluster: localityWeightedPolicy("LEAST_REQUEST"), endpoints: zones, want: zoneShares},
-		{name: "locality-round-robin", cluster: localityWeightedPolicy("ROUND_ROBIN"), endpoints: zones, want: zoneShares},
-		{name: "locality-maglev", cluster: localityWeightedPolicy("MAGLEV"), endpoints: zones, action: hashed, want: zoneShares},
+		{
+			name: "locality-least-request", cluster: localityWeightedPolicy("LEAST_REQUEST"), endpoints: zones,
+			want: zoneShares,
+		},
+		{
+			name: "locality-round-robin", cluster: localityWeightedPolicy("ROUND_ROBIN"), endpoints: zones,
+			want: zoneShares,
+		},
+		{
+			name: "locality-maglev", cluster: localityWeightedPolicy("MAGLEV"), endpoints: zones, action: hashed,
+			want: zoneShares,
+		},
 		{
 			name: "locality-random", cluster: localityWeightedPolicy("RANDOM"), endpoints: zones,
 			want: fractions{"a": 0.375, "b": 0.375, "c": 0.25},
 		},
-		{name: "locality-weights-unused", cluster: least, endpoints: []string{"weight=3 a", "weight=1 b"}, want: halves},
+		{
+			name: "locality-weights-unused", cluster: least,
+			endpoints: []string{"weight=3 a", "weight=1 b"}, want: halves,
+		},
 		// A locality's weight is multiplied by 1.4 times its healthy fraction.
 		{
-			name: "locality-unhealthy", cluster: localityWeightedPolicy("LEAST_REQUEST"), endpoints: []string{"weight=1 a -b -c -d", "weight=1 e"},
-			want: fractions{"a": 0.35 / 1.35, "e": 1 / 1.35},
+			name: "locality-unhealthy", cluster: localityWeightedPolicy("LEAST_REQUEST"),
+			endpoints: []string{"weight=1 a -b -c -d", "weight=1 e"},
+			want:      fractions{"a": 0.35 / 1.35, "e": 1 / 1.35},
 		},
 		{
-			name: "locality-draining", cluster: localityWeightedPolicy("LEAST_REQUEST"), endpoints: []string{"weight=1 a ~b ~c ~d", "weight=1 e"},
-			want: fractions{"a": 0.5, "e": 0.5},
+			name: "locality-draining", cluster: localityWeightedPolicy("LEAST_REQUEST"),
+			endpoints: []string{"weight=1 a ~b ~c ~d", "weight=1 e"},
+			want:      fractions{"a": 0.5, "e": 0.5},
 		},
 
-		{name: "priority-healthy", cluster: withPanicThreshold(0), endpoints: []string{"a*3 b", "priority=1 c"}, want: quarters},
-		{name: "priority-spills", cluster: withPanicThreshold(0), endpoints: []string{"a -b", "priority=1 c"}, want: fractions{"a": 0.7, "c": 0.3}},
-		{name: "priority-draining", cluster: withPanicThreshold(0), endpoints: []string{"a ~b", "priority=1 c"}, want: fractions{"a": 1}},
 		{
-			name: "priority-all-short", cluster: withPanicThreshold(0), endpoints: []string{"a -b -c", "priority=1 d -e -f"},
-			want: fractions{"a": 0.5, "d": 0.5},
+			name: "priority-healthy", cluster: withPanicThreshold(0),
+			endpoints: []string{"a*3 b", "priority=1 c"}, want: quarters,
+		},
+		{
+			name: "priority-spills", cluster: withPanicThreshold(0), endpoints: []string{"a -b", "priority=1 c"},
+			want: fractions{"a": 0.7, "c": 0.3},
+		},
+		{
+			name: "priority-draining", cluster: withPanicThreshold(0), endpoints: []string{"a ~b", "priority=1 c"},
+			want: fractions{"a": 1},
+		},
+		{
+			name: "priority-all-short", cluster: withPanicThreshold(0),
+			endpoints: []string{"a -b -c", "priority=1 d -e -f"},
+			want:      fractions{"a": 0.5, "d": 0.5},
 		},
 		// No priority panics while the next one can accept the remaining traffic.
 		{
@@ -117,25 +162,32 @@ func testCases() []testCase {
 		{
 			name: "route-fraction", want: fractions{"a": 0.3, "404": 0.7},
 			route: jsonObject{"match": jsonObject{
-				"path": "/route-fraction", "runtime_fraction": jsonObject{"default_value": fractionalPercent(3000, "TEN_THOUSAND")},
+				"path":             "/route-fraction",
+				"runtime_fraction": jsonObject{"default_value": fractionalPercent(3000, "TEN_THOUSAND")},
 			}},
 		},
 		{
 			name: "fault-abort", want: fractions{"a": 0.8, "418": 0.2},
-			route: faultFilterConfig(jsonObject{"abort": jsonObject{"http_status": 418, "percentage": fractionalPercent(200_000, "MILLION")}}),
+			route: faultFilterConfig(jsonObject{
+				"abort": jsonObject{"http_status": 418, "percentage": fractionalPercent(200_000, "MILLION")},
+			}),
 		},
 		{
 			// The access log test also counts these delays.
 			name: "fault-delay-and-abort", want: fractions{"a": 0.6, "418": 0.4},
 			route: faultFilterConfig(jsonObject{
-				"delay": jsonObject{"fixed_delay": "0.001s", "percentage": fractionalPercent(delayedPercent, "HUNDRED")},
+				"delay": jsonObject{
+					"fixed_delay": "0.001s", "percentage": fractionalPercent(delayedPercent, "HUNDRED"),
+				},
 				"abort": jsonObject{"http_status": 418, "percentage": fractionalPercent(40, "HUNDRED")},
 			}),
 		},
 		{
 			name: "mirror", want: fractions{"a": 1},
 			action: jsonObject{"request_mirror_policies": []any{jsonObject{
-				"cluster": "b", "runtime_fraction": jsonObject{"default_value": fractionalPercent(mirroredPercent*10_000, "MILLION")},
+				"cluster": "b", "runtime_fraction": jsonObject{
+					"default_value": fractionalPercent(mirroredPercent*10_000, "MILLION"),
+				},
 			}}},
 		},
 		{

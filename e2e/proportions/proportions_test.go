@@ -125,12 +125,16 @@ func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
 	hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	})
-	hcm["route_config"].(jsonObject)["virtual_hosts"] = []any{jsonObject{"name": "all", "domains": []any{"*"}, "routes": routes}}
+	hcm["route_config"].(jsonObject)["virtual_hosts"] = []any{
+		jsonObject{"name": "all", "domains": []any{"*"}, "routes": routes},
+	}
 	hcm["tracing"] = jsonObject{
 		"random_sampling": jsonObject{"value": tracedPercent},
 		"provider": jsonObject{"name": "envoy.tracers.opentelemetry", "typed_config": jsonObject{
 			"@type": "type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig", "service_name": "waypoint",
-			"http_service": jsonObject{"http_uri": jsonObject{"uri": "http://collector/v1/traces", "cluster": "f", "timeout": "10s"}},
+			"http_service": jsonObject{
+				"http_uri": jsonObject{"uri": "http://collector/v1/traces", "cluster": "f", "timeout": "10s"},
+			},
 		}},
 	}
 	accessLog := func(label string, filter jsonObject) jsonObject {
@@ -199,7 +203,8 @@ func testSlowStart(t *testing.T, s *sidebyside.Side, b *backendSet) {
 // checkCount checks that n of one case's requests is the given percentage.
 func checkCount(t *testing.T, s *sidebyside.Side, percentage float64, n int) {
 	t.Helper()
-	checkFractions(t, s.Name, map[string]int{"yes": n, "no": sampleCount - n}, fractions{"yes": percentage / 100, "no": 1 - percentage/100})
+	checkFractions(t, s.Name, map[string]int{"yes": n, "no": sampleCount - n},
+		fractions{"yes": percentage / 100, "no": 1 - percentage/100})
 }
 
 // checkEventually is like checkCount for events that can follow the response.

@@ -50,19 +50,23 @@ func (f *floodConn) writeRequest(id uint32, path string) error {
 const maxFloodSteps = 5_000_000
 
 var floods = []flood{
-	{name: "rapid reset (CVE-2023-44487)", maxStreams: 3000, maxRequests: 700, step: func(f *floodConn, i uint32) error {
-		return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
-	}},
-	{name: "making the proxy reset (CVE-2025-8671)", maxStreams: 3000, maxRequests: 700, step: func(f *floodConn, i uint32) error {
-		return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteWindowUpdate(2*i+1, 0))
-	}},
+	{name: "rapid reset (CVE-2023-44487)", maxStreams: 3000, maxRequests: 700,
+		step: func(f *floodConn, i uint32) error {
+			return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
+		}},
+	{name: "making the proxy reset (CVE-2025-8671)", maxStreams: 3000, maxRequests: 700,
+		step: func(f *floodConn, i uint32) error {
+			return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteWindowUpdate(2*i+1, 0))
+		}},
 	{name: "CONTINUATION (CVE-2024-27316)", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
 		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
 	}, step: func(f *floodConn, _ uint32) error { return f.WriteContinuation(1, false, encodeHeaders("x", "y")) }},
 	{name: "empty CONTINUATION", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
 		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
 	}, step: func(f *floodConn, _ uint32) error { return f.WriteContinuation(1, false, nil) }},
-	{name: "RST_STREAM of a stream that has ended", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error { return f.writeRequest(1, "/wait") },
+	{name: "RST_STREAM of a stream that has ended", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
+		return f.writeRequest(1, "/wait")
+	},
 		step: func(f *floodConn, _ uint32) error { return f.WriteRSTStream(1, http2.ErrCodeCancel) }},
 	{name: "HEADERS on a stream that was reset", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
 		return errors.Join(f.writeRequest(1, "/wait"), f.WriteWindowUpdate(1, 0))
@@ -79,12 +83,19 @@ var floods = []flood{
 		return f.WritePriority(2*i+1, http2.PriorityParam{StreamDep: 0, Weight: uint8(i)})
 	}},
 	{name: "WINDOW_UPDATE", step: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(0, 1) }},
-	{name: "empty DATA (CVE-2019-9518)", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error { return f.writeRequest(1, "/wait") },
+	{name: "empty DATA (CVE-2019-9518)", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
+		return f.writeRequest(1, "/wait")
+	},
 		step: func(f *floodConn, _ uint32) error { return f.WriteData(1, false, nil) }},
-	{name: "an answer taken byte by byte (CVE-2019-9511)", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
-		return errors.Join(f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0}), f.writeRequest(1, "/endless"))
-	}, step: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(1, 1) }},
-	{name: "frames of unknown type", step: func(f *floodConn, _ uint32) error { return f.WriteRawFrame(99, 0, 0, nil) }},
+	{name: "an answer taken byte by byte (CVE-2019-9511)", maxStreams: 1, maxRequests: 1,
+		setup: func(f *floodConn) error {
+			return errors.Join(f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0}),
+				f.writeRequest(1, "/endless"))
+		}, step: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(1, 1) }},
+	{
+		name: "frames of unknown type",
+		step: func(f *floodConn, _ uint32) error { return f.WriteRawFrame(99, 0, 0, nil) },
+	},
 }
 
 // fields are a header block that uses no state.
@@ -100,7 +111,9 @@ func encodeHeaders(pairs ...string) []byte {
 // request opens a stream: on either port something that the proxy does not end by itself.
 func writeRequestHeaders(f *http2.Framer, id uint32, path string, more ...string) error {
 	return f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true,
-		BlockFragment: encodeHeaders(append([]string{":method", "POST", ":scheme", "http", ":authority", "helloworld:8080", ":path", path}, more...)...)})
+		BlockFragment: encodeHeaders(append([]string{
+			":method", "POST", ":scheme", "http", ":authority", "helloworld:8080", ":path", path,
+		}, more...)...)})
 }
 
 // attackers are the places that HTTP/2 can be spoken to.
@@ -182,7 +195,9 @@ func runFlood(t *testing.T, c net.Conn, a flood, number int64) (sent, received i
 		for ; ; received++ {
 			frame, err := r.ReadFrame()
 			if g, ok := frame.(*http2.GoAwayFrame); ok {
-				goAways <- &http2.GoAwayFrame{FrameHeader: g.FrameHeader, LastStreamID: g.LastStreamID, ErrCode: g.ErrCode}
+				goAways <- &http2.GoAwayFrame{
+					FrameHeader: g.FrameHeader, LastStreamID: g.LastStreamID, ErrCode: g.ErrCode,
+				}
 				return
 			}
 			if err != nil {
@@ -223,19 +238,20 @@ func observedApp(reached func(*http.Request)) func(net.Conn) {
 	return func(c net.Conn) {
 		l := &singleConnListener{conns: make(chan net.Conn, 1)}
 		l.conns <- c
-		_ = (&http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/bystander" {
-				fmt.Fprint(w, "hello\n")
-				return
-			}
-			reached(r)
-			for r.URL.Path == "/endless" {
-				if _, err := w.Write(bodyPattern); err != nil {
+		_ = (&http.Server{ReadHeaderTimeout: time.Minute,
+			Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/bystander" {
+					fmt.Fprint(w, "hello\n")
 					return
 				}
-			}
-			<-r.Context().Done()
-		})}).Serve(l) // ends with the process, as l does
+				reached(r)
+				for r.URL.Path == "/endless" {
+					if _, err := w.Write(bodyPattern); err != nil {
+						return
+					}
+				}
+				<-r.Context().Done()
+			})}).Serve(l) // ends with the process, as l does
 	}
 }
 
@@ -274,7 +290,8 @@ func startBystander(t *testing.T, n *testEnv) (stop func(*testing.T)) {
 					return nil
 				case <-time.After(2 * time.Millisecond):
 				}
-				if _, err := io.WriteString(tunnel, "GET /bystander HTTP/1.1\r\nHost: helloworld:8080\r\n\r\n"); err != nil {
+				if _, err := io.WriteString(tunnel,
+					"GET /bystander HTTP/1.1\r\nHost: helloworld:8080\r\n\r\n"); err != nil {
 					return err
 				}
 				resp, err := http.ReadResponse(r, nil)
@@ -315,8 +332,10 @@ func TestHugeHeaderLists(t *testing.T) {
 	cases := map[string][]byte{
 		"cookie crumbs by reference (CVE-2026-47774)": indexed("cookie"),
 		"one field by reference":                      indexed("x"),
-		"small cookie crumbs":                         encodeHeaders(append(strings.Split(wanted, "\x00"), repeatHeader("cookie", "a", 2000)...)...),
-		"small fields":                                encodeHeaders(append(strings.Split(wanted, "\x00"), repeatHeader("x", "a", 2000)...)...),
+		"small cookie crumbs": encodeHeaders(append(strings.Split(wanted, "\x00"),
+			repeatHeader("cookie", "a", 2000)...)...),
+		"small fields": encodeHeaders(append(strings.Split(wanted, "\x00"),
+			repeatHeader("x", "a", 2000)...)...),
 	}
 	before := peakMemory(t, n)
 	for target, dial := range http2Dialers(n) {
@@ -332,7 +351,9 @@ func TestHugeHeaderLists(t *testing.T) {
 				const times = 20
 				for i := range uint32(times) {
 					first := block[:min(len(block), 16<<10)]
-					testutil.NoError(t, f.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, EndStream: true, BlockFragment: first, EndHeaders: len(first) == len(block)}))
+					testutil.NoError(t, f.WriteHeaders(http2.HeadersFrameParam{
+						StreamID: 2*i + 1, EndStream: true, BlockFragment: first, EndHeaders: len(first) == len(block),
+					}))
 					if rest := block[len(first):]; len(rest) > 0 {
 						testutil.NoError(t, f.WriteContinuation(2*i+1, true, rest))
 					}
@@ -404,12 +425,16 @@ func TestEndlessHeadersAreRejected(t *testing.T) {
 	stopBystander := startBystander(t, n)
 	addr := n.startForwarder().String()
 	for name, head := range map[string]struct{ first, then string }{
-		"request line":          {"GET /", strings.Repeat("a", 4096)},
-		"a field":               {"GET / HTTP/1.1\r\nHost: a\r\nX: ", strings.Repeat("a", 4096)},
-		"many fields":           {"GET / HTTP/1.1\r\nHost: a\r\n", "X: a\r\n"},
-		"chunk extension":       {"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n5;", strings.Repeat("a", 4096)},
-		"trailers":              {"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n", "X: a\r\n"},
-		"a long trailer":        {"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nX:", strings.Repeat("a", 4096)},
+		"request line": {"GET /", strings.Repeat("a", 4096)},
+		"a field":      {"GET / HTTP/1.1\r\nHost: a\r\nX: ", strings.Repeat("a", 4096)},
+		"many fields":  {"GET / HTTP/1.1\r\nHost: a\r\n", "X: a\r\n"},
+		"chunk extension": {
+			"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n5;", strings.Repeat("a", 4096),
+		},
+		"trailers": {"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n", "X: a\r\n"},
+		"a long trailer": {
+			"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nX:", strings.Repeat("a", 4096),
+		},
 		"empty lines":           {"", "\r\n"},
 		"spaces before a value": {"GET / HTTP/1.1\r\nHost: a\r\nX:", strings.Repeat(" ", 4096)},
 	} {

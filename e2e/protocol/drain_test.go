@@ -40,7 +40,9 @@ func TestDrainLosesNoRequests(t *testing.T) {
 	var workers sync.WaitGroup
 	var sent, lost atomic.Int64
 	for i := range clients {
-		client := &http.Client{Timeout: defaultTimeout, Transport: &http.Transport{DialContext: connect, DisableKeepAlives: i%2 == 0}}
+		client := &http.Client{
+			Timeout: defaultTimeout, Transport: &http.Transport{DialContext: connect, DisableKeepAlives: i%2 == 0},
+		}
 		workers.Go(func() {
 			defer client.CloseIdleConnections()
 			for ctx.Err() == nil {
@@ -65,7 +67,8 @@ func TestDrainLosesNoRequests(t *testing.T) {
 	stop()
 	workers.Wait()
 	drained, all := before.ConnCounts()
-	t.Logf("%d of %d requests are lost; %d of %d connections to the old waypoint were sent a GOAWAY", lost.Load(), sent.Load(), drained, all)
+	t.Logf("%d of %d requests are lost; %d of %d connections to the old waypoint were sent a GOAWAY", lost.Load(),
+		sent.Load(), drained, all)
 	if drained == 0 {
 		t.Error("nobody was told that the waypoint ends")
 	}

@@ -28,7 +28,10 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 	for name, tc := range map[string]struct {
 		network, response, wantData string
 	}{
-		"agreed":  {"127.11.43", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n", smuggled},
+		"agreed": {
+			"127.11.43", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
+			smuggled,
+		},
 		"refused": {"127.11.44", "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -61,7 +64,9 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 			})
 			c, err := n.openTunnel(n.dialHBONE())
 			testutil.NoError(t, err)
-			_, err = io.WriteString(c, "GET /upgrade HTTP/1.1\r\nHost: helloworld\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"+smuggled)
+			_, err = io.WriteString(c,
+				"GET /upgrade HTTP/1.1\r\nHost: helloworld\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"+
+					smuggled)
 			testutil.NoError(t, err)
 			if g := <-got; g != tc.wantData {
 				t.Errorf("the pod has got %q, want %q", g, tc.wantData)
@@ -118,7 +123,10 @@ func TestHugeTrailers(t *testing.T) {
 			const times = 20
 			block := hpackBomb("x")
 			for i := range uint32(times) {
-				testutil.NoError(t, errors.Join(writeRequestHeaders(f, 2*i+1, "/wait"), f.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, EndStream: true, EndHeaders: true, BlockFragment: block})))
+				testutil.NoError(t, errors.Join(writeRequestHeaders(f, 2*i+1, "/wait"),
+					f.WriteHeaders(http2.HeadersFrameParam{
+						StreamID: 2*i + 1, EndStream: true, EndHeaders: true, BlockFragment: block,
+					})))
 			}
 			testutil.NoError(t, f.WritePing(false, [8]byte{1}))
 			resets := 0

@@ -26,8 +26,13 @@ const hugeStreamCount = 10
 func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 	var moved atomic.Int64
 	app := transferApp(t)
-	n := startEnv(t, waypointSubject(t), "127.11.41", func(c net.Conn) { app(&writeCountingConn{Conn: c, written: &moved}) })
-	target := load.Target{Addr: n.config.Address(), TLS: n.clientTLS, Authority: n.config.Authority(), Host: "helloworld", CreditWhenRead: true}
+	n := startEnv(t, waypointSubject(t), "127.11.41", func(c net.Conn) {
+		app(&writeCountingConn{Conn: c, written: &moved})
+	})
+	target := load.Target{
+		Addr: n.config.Address(), TLS: n.clientTLS, Authority: n.config.Authority(), Host: "helloworld",
+		CreditWhenRead: true,
+	}
 	for name, read := range map[string]bool{"nobody reads them": false, "they flow": true} {
 		t.Run(name, func(t *testing.T) {
 			c, err := load.Dial(t.Context(), target)
@@ -42,7 +47,9 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 					go func() { _ = huge.Do(target.Get("/download", largeBodySize)) }() // for as long as the test takes
 					continue
 				}
-				testutil.NoError(t, runWithTimeout(huge.Reset, func() error { return huge.DoAndStall(target.Get("/download", largeBodySize)) }))
+				testutil.NoError(t, runWithTimeout(huge.Reset, func() error {
+					return huge.DoAndStall(target.Get("/download", largeBodySize))
+				}))
 			}
 			small := target.Get("/small", int64(len("small")))
 			sendRequests := func() {
@@ -68,14 +75,19 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 	const clients, requests, late = 8, 5000, time.Second
 	n := startEnv(t, waypointSubject(t), "127.11.47", transferApp(t))
-	target := load.Target{Addr: n.config.Address(), TLS: n.clientTLS, Authority: n.config.Authority(), Host: "helloworld", CreditWhenRead: true}
+	target := load.Target{
+		Addr: n.config.Address(), TLS: n.clientTLS, Authority: n.config.Authority(), Host: "helloworld",
+		CreditWhenRead: true,
+	}
 	c, err := load.Dial(t.Context(), target)
 	testutil.NoError(t, err)
 	defer c.Close()
 	for range hugeStreamCount {
 		huge, err := c.OpenTunnel()
 		testutil.NoError(t, err)
-		testutil.NoError(t, runWithTimeout(huge.Reset, func() error { return huge.DoAndStall(target.Get("/download", largeBodySize)) }))
+		testutil.NoError(t, runWithTimeout(huge.Reset, func() error {
+			return huge.DoAndStall(target.Get("/download", largeBodySize))
+		}))
 	}
 	for _, tc := range []struct {
 		path   string
@@ -91,14 +103,17 @@ func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 				g.Go(func() error {
 					for range tc.each {
 						began := time.Now()
-						if err := runWithTimeout(kept.Reset, func() error { return kept.Do(target.Get(tc.path, tc.length)) }); err != nil {
+						if err := runWithTimeout(kept.Reset, func() error {
+							return kept.Do(target.Get(tc.path, tc.length))
+						}); err != nil {
 							return err
 						}
 						took := time.Since(began)
 						if took > late {
 							lateCount.Add(1)
 						}
-						for old := worst.Load(); int64(took) > old && !worst.CompareAndSwap(old, int64(took)); old = worst.Load() {
+						for old := worst.Load(); int64(took) > old &&
+							!worst.CompareAndSwap(old, int64(took)); old = worst.Load() {
 						}
 					}
 					return kept.Close()

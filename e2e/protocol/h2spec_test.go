@@ -58,7 +58,8 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 			hosts := o["route_config"].(map[string]any)["virtual_hosts"].([]any)
 			host := hosts[0].(map[string]any)
 			host["routes"] = append(host["routes"].([]any), map[string]any{
-				"match": map[string]any{"prefix": "/"}, "route": map[string]any{"cluster": "inbound-vip|8080|http|helloworld.default.svc.cluster.local"}})
+				"match": map[string]any{"prefix": "/"},
+				"route": map[string]any{"cluster": "inbound-vip|8080|http|helloworld.default.svc.cluster.local"}})
 			added++
 		})
 		if added != 1 {
@@ -151,9 +152,10 @@ func checkH2specResult(t *testing.T, id string, tc *spec.TestCase, err error, ex
 func helloApp(c net.Conn) {
 	l := &singleConnListener{conns: make(chan net.Conn, 1)}
 	l.conns <- c
-	_ = (&http.Server{ReadHeaderTimeout: defaultTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, "hello\n")
-	})}).Serve(l) // ends with the process, as l does
+	_ = (&http.Server{ReadHeaderTimeout: defaultTimeout,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprint(w, "hello\n")
+		})}).Serve(l) // ends with the process, as l does
 }
 
 // oneConn is a listener for one connection. It never ends: the connection's goroutine belongs to the server.

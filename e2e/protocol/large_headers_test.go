@@ -27,14 +27,16 @@ func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var reached atomic.Int64
-			n := startEnvWithEdit(t, waypointSubject(t), tc.network, countingApp(&reached), removeRBACFilters, "GOMEMLIMIT="+smallMemoryLimit)
+			n := startEnvWithEdit(t, waypointSubject(t), tc.network, countingApp(&reached), removeRBACFilters,
+				"GOMEMLIMIT="+smallMemoryLimit)
 			memory := watchMemory(t, n)
 			stopBystander := startBystander(t, n)
 			tc.attack(t, n)
 			time.Sleep(500 * time.Millisecond) // the bystander's turn
 			stopBystander(t)
 			if peak := memory(); peak > maxAnonymousMemory {
-				t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6, float64(maxAnonymousMemory)/1e6)
+				t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6,
+					float64(maxAnonymousMemory)/1e6)
 			}
 		})
 	}
@@ -79,7 +81,9 @@ func sendLargeHeaderRequests(t *testing.T, n *testEnv) {
 // withTrailers is unanswered with the same bytes in trailers.
 func sendLargeTrailerRequests(t *testing.T, n *testEnv) {
 	writeStreamsInManyTunnels(t, n, func(f *http2.Framer, id uint32) error {
-		return errors.Join(writeRequestHeaders(f, id, "/wait"), f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndStream: true, EndHeaders: true, BlockFragment: encodeHeaders("x", largeHeaderValue)}))
+		return errors.Join(writeRequestHeaders(f, id, "/wait"), f.WriteHeaders(http2.HeadersFrameParam{
+			StreamID: id, EndStream: true, EndHeaders: true, BlockFragment: encodeHeaders("x", largeHeaderValue),
+		}))
 	})
 }
 

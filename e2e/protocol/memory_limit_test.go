@@ -42,7 +42,8 @@ const (
 // Nothing is lost: whatever has waited goes on in the end.
 func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	t.Parallel()
-	n := startEnvWithEdit(t, waypointSubject(t), "127.11.40", transferApp(t), removeRBACFilters, "GOMEMLIMIT="+smallMemoryLimit)
+	n := startEnvWithEdit(t, waypointSubject(t), "127.11.40", transferApp(t), removeRBACFilters,
+		"GOMEMLIMIT="+smallMemoryLimit)
 	memory := watchMemory(t, n)
 	idle := n.openIdleTunnels(t)
 	half := n.sendPartialRequests(t)
@@ -109,7 +110,8 @@ func watchMemory(t *testing.T, n *testEnv) (peak func() int64) {
 			anonymous = max(anonymous, m.Anonymous)
 			select {
 			case <-end:
-				t.Logf("at most %.1f MB of anonymous memory, %.1f MB resident with the binary", float64(anonymous)/1e6, float64(m.Peak)/1e6)
+				t.Logf("at most %.1f MB of anonymous memory, %.1f MB resident with the binary", float64(anonymous)/1e6,
+					float64(m.Peak)/1e6)
 				return
 			case <-time.After(50 * time.Millisecond):
 			}

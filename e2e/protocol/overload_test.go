@@ -35,21 +35,35 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 		port     testmesh.Port
 		overload func(n *testEnv) error
 	}{
-		{"clients that read slowly", testmesh.HTTP, func(n *testEnv) error { return n.openManyTunnels(2000, true, slowDownloader("/download")) }},
-		{"pods that read slowly", testmesh.HTTP, func(n *testEnv) error { return n.openManyTunnels(2000, true, sendUnreadUpload) }},
-		{"requests that nobody reads", testmesh.HTTP, func(n *testEnv) error { return n.openManyTunnels(9000, false, sendUnansweredRequest) }},
+		{
+			"clients that read slowly", testmesh.HTTP,
+			func(n *testEnv) error { return n.openManyTunnels(2000, true, slowDownloader("/download")) },
+		},
+		{
+			"pods that read slowly", testmesh.HTTP,
+			func(n *testEnv) error { return n.openManyTunnels(2000, true, sendUnreadUpload) },
+		},
+		{
+			"requests that nobody reads", testmesh.HTTP,
+			func(n *testEnv) error { return n.openManyTunnels(9000, false, sendUnansweredRequest) },
+		},
 		{"handshakes that do not end", testmesh.HTTP, func(n *testEnv) error { return n.openStalledHandshakes(5000) }},
 		{"connections without a word", testmesh.HTTP, func(n *testEnv) error { return n.openSilentConns(5000) }},
-		{"TCP sessions with a slow client", testmesh.TCP, func(n *testEnv) error { return n.openManyTunnels(2000, true, slowDownloader("/download")) }},
+		{
+			"TCP sessions with a slow client", testmesh.TCP,
+			func(n *testEnv) error { return n.openManyTunnels(2000, true, slowDownloader("/download")) },
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			n := startEnvWithPort(t, waypointSubject(t), fmt.Sprint("127.11.", 70+i), tc.port, leanPod(t), removeRBACFilters, "GOMEMLIMIT=64MiB")
+			n := startEnvWithPort(t, waypointSubject(t), fmt.Sprint("127.11.", 70+i), tc.port, leanPod(t),
+				removeRBACFilters, "GOMEMLIMIT=64MiB")
 			memory := watchMemory(t, n)
 			stopOtherClient := n.startOtherClient(t)
 			testutil.NoError(t, tc.overload(n))
 			time.Sleep(3 * time.Second) // as it is from now on
 			requests, failed, worst := stopOtherClient()
-			t.Logf("the other client asked %d times, the slowest answer took %v; %d times it got none", requests, worst, len(failed))
+			t.Logf("the other client asked %d times, the slowest answer took %v; %d times it got none", requests,
+				worst, len(failed))
 			if len(failed)*100 > requests {
 				t.Errorf("another client got no answer %d times of %d: %v", len(failed), requests, failed[0])
 			}
@@ -160,7 +174,9 @@ func (n *testEnv) dialLeanConn() (*h2.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := h2.NewClient(raw, h2.Options{InitialWindow: 16 << 10, MaxWindow: 16 << 10, Logger: slog.New(slog.DiscardHandler)})
+	c := h2.NewClient(raw, h2.Options{
+		InitialWindow: 16 << 10, MaxWindow: 16 << 10, Logger: slog.New(slog.DiscardHandler),
+	})
 	done := make(chan struct{})
 	go func() { defer close(done); _ = c.Serve() }()
 	n.t.Cleanup(func() { c.Close(nil); <-done })
@@ -242,7 +258,8 @@ func serveLeanTunnel(t *testing.T, tunnel message.Conn) {
 		}
 		switch req.URL.Path {
 		case "/download":
-			if _, err := fmt.Fprintf(tunnel, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n", largeBodySize); err == nil {
+			if _, err := fmt.Fprintf(tunnel, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n",
+				largeBodySize); err == nil {
 				_ = writePattern(tunnel) // fails when the test ends
 			}
 			return
@@ -275,7 +292,9 @@ func (n *testEnv) openStalledHandshakes(size int) error {
 
 // silentConns opens connections that finish TLS and say nothing then.
 func (n *testEnv) openSilentConns(size int) error {
-	return n.openConns(size, func(c net.Conn) error { return tls.Client(c, n.clientTLS).HandshakeContext(n.t.Context()) })
+	return n.openConns(size, func(c net.Conn) error {
+		return tls.Client(c, n.clientTLS).HandshakeContext(n.t.Context())
+	})
 }
 
 // connections opens so many, and does something first in each. Those that the proxy closes stay closed.

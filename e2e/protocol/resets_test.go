@@ -55,7 +55,8 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 	}
 	time.Sleep(100 * time.Millisecond) // the last ones arrive
 	if got := worst.Load(); got > maxPendingAcceptResets {
-		t.Errorf("%d streams were reset before the server had looked at them, %d are allowed", got, maxPendingAcceptResets)
+		t.Errorf("%d streams were reset before the server had looked at them, %d are allowed", got,
+			maxPendingAcceptResets)
 	}
 	t.Logf("%d tunnels, at most %d unseen", tunnels.Load(), worst.Load())
 }
@@ -107,7 +108,8 @@ func countPendingAcceptResets(c net.Conn, tunnels, worst *atomic.Int64) {
 		for old := worst.Load(); resets > old && !worst.CompareAndSwap(old, resets); old = worst.Load() {
 		}
 		for id := range unseen {
-			if f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true, BlockFragment: encodeHeaders(":status", "200")}) != nil {
+			if f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true,
+				BlockFragment: encodeHeaders(":status", "200")}) != nil {
 				return
 			}
 		}

@@ -33,11 +33,14 @@ func TestResponsesAreNeverMixedUp(t *testing.T) {
 	var requests, complete atomic.Int64
 	var all sync.WaitGroup
 	for i := range 16 {
-		var rt http.RoundTripper = &http.Transport{DialContext: dial, DisableCompression: true, ExpectContinueTimeout: time.Millisecond}
+		var rt http.RoundTripper = &http.Transport{
+			DialContext: dial, DisableCompression: true, ExpectContinueTimeout: time.Millisecond,
+		}
 		if i%2 == 0 {
-			rt = &http2.Transport{AllowHTTP: true, DisableCompression: true, DialTLSContext: func(ctx context.Context, network, addr string, _ *tls.Config) (net.Conn, error) {
-				return dial(ctx, network, addr)
-			}}
+			rt = &http2.Transport{AllowHTTP: true, DisableCompression: true,
+				DialTLSContext: func(ctx context.Context, network, addr string, _ *tls.Config) (net.Conn, error) {
+					return dial(ctx, network, addr)
+				}}
 		}
 		for range 2 {
 			all.Go(func() {

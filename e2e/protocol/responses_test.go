@@ -20,19 +20,23 @@ import (
 
 // answers has what a pod answers to "GET @", or to another method that a line "< METHOD" names. The pod keeps its connection, unless a line
 // ">." closes it. Afterwards another client asks for something else: it has to get its own answer.
-var responseCases = caseFile{path: "testdata/answers.txt", minCases: 40, encode: func(t *testing.T, prose, path string) []byte {
-	return encodeHTTP1Case(t, strings.ReplaceAll(prose, closeMarker, ""), path)
-}}
+var responseCases = caseFile{path: "testdata/answers.txt", minCases: 40,
+	encode: func(t *testing.T, prose, path string) []byte {
+		return encodeHTTP1Case(t, strings.ReplaceAll(prose, closeMarker, ""), path)
+	}}
 
 const closeMarker = "\n>."
 
 // A pod's answer reaches the client whole and as what it is, or the client sees that it has none; and what a pod says too much is for
 // nobody, least of all for the next client.
 func TestUpstreamResponseFraming(t *testing.T) {
-	responseCases.runResponseCases(t, waypointSubject(t), "127.11.50", func(c *wireCase) *[]string { return &c.wantWaypoint })
+	responseCases.runResponseCases(t, waypointSubject(t), "127.11.50",
+		func(c *wireCase) *[]string { return &c.wantWaypoint })
 }
 
-func (x *caseFile) runResponseCases(t *testing.T, s proxyproc.Subject, network string, column func(*wireCase) *[]string) {
+func (x *caseFile) runResponseCases(
+	t *testing.T, s proxyproc.Subject, network string, column func(*wireCase) *[]string,
+) {
 	t.Helper()
 	intro, cases := x.read(t)
 	n := startEnv(t, s, network, func(c net.Conn) { serveResponseCases(c, cases) })
@@ -113,11 +117,13 @@ func readResponses(c *net.TCPConn, method string) (lines []string) {
 		}
 		line := resp.Status[:3]
 		for _, name := range []string{"Content-Length", "X-Seen"} {
-			if v := resp.Header.Values(name); len(v) > 0 && (name != "Content-Length" || method == http.MethodHead || resp.StatusCode == http.StatusNotModified) {
+			if v := resp.Header.Values(name); len(v) > 0 &&
+				(name != "Content-Length" || method == http.MethodHead || resp.StatusCode == http.StatusNotModified) {
 				line += fmt.Sprintf(" %s: %s", strings.ToLower(name), strings.Join(v, "|"))
 			}
 		}
-		if lines = append(lines, fmt.Sprintf("%s %q", line, body)); resp.StatusCode >= http.StatusOK || resp.StatusCode == http.StatusSwitchingProtocols {
+		if lines = append(lines, fmt.Sprintf("%s %q", line, body)); resp.StatusCode >= http.StatusOK ||
+			resp.StatusCode == http.StatusSwitchingProtocols {
 			return lines
 		}
 	}

@@ -38,8 +38,11 @@ func TestSessionClosesAfterLastByte(t *testing.T) {
 		app            func(net.Conn)
 		upgradeRequest string
 	}{
-		"TCP":       {"127.11.59", testmesh.TCP, echoApp, ""},
-		"WebSocket": {"127.11.60", testmesh.HTTP, upgradeEchoApp, "GET /ws HTTP/1.1\r\nHost: helloworld\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"},
+		"TCP": {"127.11.59", testmesh.TCP, echoApp, ""},
+		"WebSocket": {
+			"127.11.60", testmesh.HTTP, upgradeEchoApp,
+			"GET /ws HTTP/1.1\r\nHost: helloworld\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var connections atomic.Int64
@@ -84,14 +87,17 @@ func upgradeEchoApp(c net.Conn) {
 
 // session sends size bytes to an echo, ends its side and takes them back. It tells how long after the last byte the end has come.
 func runEchoSession(s *hbonepeer.Stream, upgradeRequest string, size int) (late time.Duration, err error) {
-	stuck := time.AfterFunc(6*defaultTimeout+time.Duration(size)*10*time.Microsecond, func() { s.Reset(http2.ErrCodeCancel) })
+	stuck := time.AfterFunc(6*defaultTimeout+time.Duration(size)*10*time.Microsecond, func() {
+		s.Reset(http2.ErrCodeCancel)
+	})
 	defer stuck.Stop()
 	r := bufio.NewReaderSize(s, 64<<10)
 	if upgradeRequest != "" {
 		if _, err := io.WriteString(s, upgradeRequest); err != nil {
 			return 0, err
 		}
-		if a, err := http.ReadResponse(r, nil); err != nil || a.StatusCode != http.StatusSwitchingProtocols { //nolint:bodyclose // it has none
+		if a, err := http.ReadResponse(r, nil); err != nil ||
+			a.StatusCode != http.StatusSwitchingProtocols { //nolint:bodyclose // it has none
 			return 0, fmt.Errorf("no upgrade: %v, %w", a, err)
 		}
 	}

@@ -35,19 +35,30 @@ func startEnv(t *testing.T, s proxyproc.Subject, network string, app func(net.Co
 	return startEnvWithEdit(t, s, network, app, removeRBACFilters)
 }
 
-func startEnvWithEdit(t *testing.T, s proxyproc.Subject, network string, app func(net.Conn), edit func(*testmesh.Resources), env ...string) *testEnv {
+func startEnvWithEdit(
+	t *testing.T, s proxyproc.Subject, network string, app func(net.Conn),
+	edit func(*testmesh.Resources), env ...string,
+) *testEnv {
 	t.Helper()
-	return startEnvWithPod(t, s, network, func(addr string, config *tls.Config) { startStrictPod(t, addr, config, new(atomic.Int64), app) }, edit, env...)
+	return startEnvWithPod(t, s, network, func(addr string, config *tls.Config) {
+		startStrictPod(t, addr, config, new(atomic.Int64), app)
+	}, edit, env...)
 }
 
 // startWith is for pods of another kind: pod has to listen on an address with an identity.
-func startEnvWithPod(t *testing.T, s proxyproc.Subject, network string, pod func(string, *tls.Config), edit func(*testmesh.Resources), env ...string) *testEnv {
+func startEnvWithPod(
+	t *testing.T, s proxyproc.Subject, network string, pod func(string, *tls.Config),
+	edit func(*testmesh.Resources), env ...string,
+) *testEnv {
 	t.Helper()
 	return startEnvWithPort(t, s, network, testmesh.HTTP, pod, edit, env...)
 }
 
 // startPort is for ports of another protocol.
-func startEnvWithPort(t *testing.T, s proxyproc.Subject, network string, port testmesh.Port, pod func(string, *tls.Config), edit func(*testmesh.Resources), env ...string) *testEnv {
+func startEnvWithPort(
+	t *testing.T, s proxyproc.Subject, network string, port testmesh.Port, pod func(string, *tls.Config),
+	edit func(*testmesh.Resources), env ...string,
+) *testEnv {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
@@ -60,11 +71,15 @@ func startEnvWithPort(t *testing.T, s proxyproc.Subject, network string, port te
 	}
 	client, helloworld, waypoint := issue("client"), issue("helloworld"), issue("waypoint")
 	n := &testEnv{t: t, ca: ca, client: client, clientTLS: client.TLSConfig(waypoint.SPIFFE), config: testmesh.Config{
-		Listen: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr(network + ".2"),
+		Listen: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"),
+		Pod:  netip.MustParseAddr(network + ".2"),
 		Edit: edit, Port: port,
 	}}
 	pod(network+".2:15008", helloworld.TLSConfig(waypoint.SPIFFE))
-	n.proxy, err = s.Start(ctx, proxyproc.Setup{Config: n.config, Identity: waypoint, RootPEM: ca.RootPEM, ClientAddr: netip.MustParseAddr(network + ".1"), Env: env})
+	n.proxy, err = s.Start(ctx, proxyproc.Setup{
+		Config: n.config, Identity: waypoint, RootPEM: ca.RootPEM,
+		ClientAddr: netip.MustParseAddr(network + ".1"), Env: env,
+	})
 	testutil.NoError(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {

@@ -34,7 +34,8 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 		case *update:
 			c.wantEnvoy = got
 		default:
-			t.Errorf("%s: Envoy has\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"), strings.Join(c.wantEnvoy, "\n"))
+			t.Errorf("%s: Envoy has\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"),
+				strings.Join(c.wantEnvoy, "\n"))
 		}
 		if ours, theirs := countForwarded(c.wantWaypoint), countForwarded(c.wantEnvoy); ours > theirs {
 			t.Errorf("%s: %d requests reach the pod through us, %d through Envoy", c.title, ours, theirs)
@@ -68,17 +69,21 @@ func matchesColumn(got, column []string) bool {
 // istioEnvoy is the stock Envoy with the runtime flag of Istio's bootstrap that matters here (pkg/bootstrap/config.go): a fragment
 // is cut off the path, where Envoy alone refuses the request.
 func istioEnvoy() proxyproc.Subject {
-	return proxyproc.Subject{Name: "envoy", Start: func(ctx context.Context, s proxyproc.Setup) (proxyproc.Proxy, error) {
-		r, err := s.Config.Resources()
-		if err != nil {
-			return nil, err
-		}
-		text, err := testmesh.EnvoyBootstrap(r, s.Identity)
-		if err != nil {
-			return nil, err
-		}
-		return envoy.Start(ctx, envoy.Config{Bootstrap: text, Runtime: map[string]any{"envoy.reloadable_features.http_reject_path_with_fragment": false}})
-	}}
+	return proxyproc.Subject{Name: "envoy",
+		Start: func(ctx context.Context, s proxyproc.Setup) (proxyproc.Proxy, error) {
+			r, err := s.Config.Resources()
+			if err != nil {
+				return nil, err
+			}
+			text, err := testmesh.EnvoyBootstrap(r, s.Identity)
+			if err != nil {
+				return nil, err
+			}
+			return envoy.Start(ctx, envoy.Config{
+				Bootstrap: text,
+				Runtime:   map[string]any{"envoy.reloadable_features.http_reject_path_with_fragment": false},
+			})
+		}}
 }
 
 // passed counts the requests that reached the pod.

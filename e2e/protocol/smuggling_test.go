@@ -19,7 +19,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-var update = flag.Bool("update", false, "rewrite our column of the files in testdata; with build tag envoy, Envoy's too")
+var update = flag.Bool("update", false,
+	"rewrite our column of the files in testdata; with build tag envoy, Envoy's too")
 
 // smuggling is one case of a file.
 type wireCase struct {
@@ -138,7 +139,9 @@ func (x *caseFile) parallelUnlessUpdating(t *testing.T) {
 }
 
 // smuggle sends the cases, many at a time, and tells what came of each.
-func sendCases(t *testing.T, n *testEnv, r *recordingApp, cases []*wireCase, roundTrip func(*net.TCPConn, []byte) []string) [][]string {
+func sendCases(
+	t *testing.T, n *testEnv, r *recordingApp, cases []*wireCase, roundTrip func(*net.TCPConn, []byte) []string,
+) [][]string {
 	t.Helper()
 	h := n.dialHBONE()
 	responses := make([][]string, len(cases))

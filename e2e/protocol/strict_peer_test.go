@@ -31,7 +31,9 @@ func startStrictPod(t *testing.T, addr string, config *tls.Config, connections *
 }
 
 // servePeers gives handler each tunnel that comes to addr.
-func serveHBONE(t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, handler func(*hbonepeer.Stream, string)) {
+func serveHBONE(
+	t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, handler func(*hbonepeer.Stream, string),
+) {
 	t.Helper()
 	l, err := tls.Listen("tcp", addr, config)
 	testutil.NoError(t, err)

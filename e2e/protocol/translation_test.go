@@ -79,7 +79,9 @@ func encodeHTTP2Case(t *testing.T, source, path string) []byte {
 	blocks[0] = append(defaults, blocks[0]...)
 	for i, block := range blocks {
 		last := i == len(blocks)-1 && (i == 1 || len(data) == 0)
-		testutil.NoError(t, f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true, EndStream: last && !open, BlockFragment: encodeHeaders(block...)}))
+		testutil.NoError(t, f.WriteHeaders(http2.HeadersFrameParam{
+			StreamID: 1, EndHeaders: true, EndStream: last && !open, BlockFragment: encodeHeaders(block...),
+		}))
 		for k := 0; i == 0 && k < len(data); k++ {
 			testutil.NoError(t, f.WriteData(1, k == len(data)-1 && len(blocks) == 1 && !open, []byte(data[k])))
 		}
@@ -121,7 +123,8 @@ func roundTripHTTP2(c *net.TCPConn, b []byte) (lines []string) {
 		case *http2.GoAwayFrame:
 			return append(lines, fmt.Sprintf("GOAWAY %v", frame.ErrCode))
 		}
-		if frame.Header().Flags.Has(http2.FlagDataEndStream) && (frame.Header().Type == http2.FrameData || frame.Header().Type == http2.FrameHeaders) {
+		if frame.Header().Flags.Has(http2.FlagDataEndStream) &&
+			(frame.Header().Type == http2.FrameData || frame.Header().Type == http2.FrameHeaders) {
 			return lines
 		}
 	}

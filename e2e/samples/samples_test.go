@@ -100,10 +100,12 @@ spec:
 			policies := filepath.Join(t.TempDir(), "policies.yaml")
 			testutil.NoError(t, os.WriteFile(policies, []byte(c.policies), 0o600))
 			startDemo(t, policies)
-			url := startDemo(t, "-f", bookinfo+"/platform/kube/bookinfo.yaml", bookinfo+"/gateway-api/bookinfo-gateway.yaml", policies)
+			url := startDemo(t, "-f", bookinfo+"/platform/kube/bookinfo.yaml",
+				bookinfo+"/gateway-api/bookinfo-gateway.yaml", policies)
 			for call, want := range c.want {
 				method, client, _ := strings.Cut(call, " ")
-				request := testutil.Must(http.NewRequestWithContext(t.Context(), method, url+"/productpage", http.NoBody))
+				request := testutil.Must(http.NewRequestWithContext(t.Context(), method,
+					url+"/productpage", http.NoBody))
 				request.Header = http.Header{"X-Demo-As": {client}, "X-Demo-To": {"productpage"}}
 				response, err := http.DefaultClient.Do(request)
 				testutil.NoError(t, err)

@@ -52,7 +52,8 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 		t.Fatal(err)
 	}
 	rc := &routev3.RouteConfiguration{}
-	if err := protojson.Unmarshal([]byte(`{"virtual_hosts":[{"name":"test","domains":["*"],"routes":[{"name":"test","match":{"prefix":"/"},"route":{"cluster":"endpoint"}}]}]}`), rc); err != nil {
+	if err := protojson.Unmarshal(
+		[]byte(`{"virtual_hosts":[{"name":"test","domains":["*"],"routes":[{"name":"test","match":{"prefix":"/"},"route":{"cluster":"endpoint"}}]}]}`), rc); err != nil {
 		t.Fatal(err)
 	}
 	routes, _, err := route.Compile(rc, route.Options{})
@@ -60,16 +61,27 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 		t.Fatal(err)
 	}
 	w := &testWaypoint{chain: &compiled.Chain{HTTP: &compiled.HTTPManager{
-		Routes: routes, Filters: []compiled.Filter{compiled.NewFilter(f)}, MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH,
+		Routes: routes, Filters: []compiled.Filter{compiled.NewFilter(f)}, MaxRequestHeaders: 100,
+		MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH,
 		SuppressEnvoyHeaders: true,
 	}}, endpointServer: &http.Server{Handler: endpoint}} //nolint:gosec // its client is ours
 	clusters := cluster.NewManager(cluster.Options{Dialer: w})
 	const unlimited = 1 << 30
 	clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"endpoint": {
-		Name: "endpoint", CircuitBreakers: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited},
-		Endpoints: []*compiled.Endpoint{{Key: "endpoint", DisplayName: "endpoint", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}}}},
+		Name: "endpoint", CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited,
+		},
+		Endpoints: []*compiled.Endpoint{
+			{
+				Key: "endpoint", DisplayName: "endpoint", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1,
+				Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}},
+			},
+		},
 	}}})
-	w.env = &exchange.Env{Clusters: clusters, Logger: slog.New(slog.DiscardHandler), LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
+	w.env = &exchange.Env{
+		Clusters: clusters, Logger: slog.New(slog.DiscardHandler),
+		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
+	}
 	t.Cleanup(func() {
 		clusters.Close()
 		_ = w.endpointServer.Close()
@@ -121,7 +133,9 @@ func (l *singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // ServeHTTP sends a request through the waypoint, on a connection of its own.
 func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
-	info := &filter.Conn{Local: netip.MustParseAddrPort("10.96.0.1:80"), Remote: netip.MustParseAddrPort("10.0.0.9:1234")}
+	info := &filter.Conn{
+		Local: netip.MustParseAddrPort("10.96.0.1:80"), Remote: netip.MustParseAddrPort("10.0.0.9:1234"),
+	}
 	from, _ := r.Context().Value(clientIdentityKey{}).(string)
 	if from == "" {
 		from = Client
@@ -131,7 +145,10 @@ func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	w.goroutines.Go(func() {
 		_ = w.env.ServeConn(&exchange.Connection{Conn: hbone.FromNetConn(server), Info: info, Chains: w})
 	}) // its end is the client's
-	tr := &http.Transport{DisableCompression: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return client, nil }}
+	tr := &http.Transport{
+		DisableCompression: true,
+		DialContext:        func(context.Context, string, string) (net.Conn, error) { return client, nil },
+	}
 	defer tr.CloseIdleConnections()
 	q := r.Clone(r.Context())
 	q.RequestURI, q.URL.Scheme, q.URL.Host = "", "http", "endpoint.test"

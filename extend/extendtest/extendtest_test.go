@@ -49,22 +49,32 @@ func TestMiddlewareBehaviors(t *testing.T) {
 		body   string // its body, or a part of it
 		header string // "Name: value" that it has
 	}{
-		"nothing": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) { next.ServeHTTP(w, r) }), 201, `POST shop.test /a?b x=[] body="hello"`, "X-Endpoint: yes"},
+		"nothing": {
+			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) { next.ServeHTTP(w, r) }),
+			201, `POST shop.test /a?b x=[] body="hello"`, "X-Endpoint: yes",
+		},
 		"changes the request": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			r.Header.Add("X-Test", "1")
 			r.Header.Add("X-Test", "2")
 			r.Method, r.Host, r.URL.Path = "PUT", "other.test", "/c d"
 			next.ServeHTTP(w, r)
 		}), 201, `PUT other.test /c%20d?b x=["1" "2"] body="hello"`, ""},
-		"writes into the map of headers": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-			r.Header["x-test"] = []string{"small"} //nolint:staticcheck // people do
-			next.ServeHTTP(w, r)
-		}), 201, `x=["small"]`, ""},
-		"refuses a body while it passes": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-			r.Body = rejectingBody{r.Body, w}
-			next.ServeHTTP(w, r)
-		}), 422, "not this one", ""},
-		"http.StripPrefix": {extensionFromMiddleware(func(next http.Handler) http.Handler { return http.StripPrefix("/a", next) }), 201, "POST shop.test /?b", ""},
+		"writes into the map of headers": {
+			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				r.Header["x-test"] = []string{"small"} //nolint:staticcheck // people do
+				next.ServeHTTP(w, r)
+			}), 201, `x=["small"]`, "",
+		},
+		"refuses a body while it passes": {
+			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				r.Body = rejectingBody{r.Body, w}
+				next.ServeHTTP(w, r)
+			}), 422, "not this one", "",
+		},
+		"http.StripPrefix": {
+			extensionFromMiddleware(func(next http.Handler) http.Handler { return http.StripPrefix("/a", next) }), 201,
+			"POST shop.test /?b", "",
+		},
 		"answers": {extensionFromFunc(func(_ http.Handler, w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("X-Why", "because")
 			http.Error(w, "no "+r.FormValue("b"), http.StatusTeapot)
@@ -73,22 +83,33 @@ func TestMiddlewareBehaviors(t *testing.T) {
 			w.Header().Set("Strict-Transport-Security", "max-age=1")
 			next.ServeHTTP(w, r)
 		}), 201, "POST", "Strict-Transport-Security: max-age=1"},
-		"reads the body, and puts it back": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-			all, _ := io.ReadAll(r.Body)
-			r.Header.Set("X-Test", string(all))
-			r.Body = io.NopCloser(strings.NewReader(string(all) + "!"))
-			r.ContentLength++
-			next.ServeHTTP(w, r)
-		}), 201, `x=["hello"] body="hello!"`, ""},
-		"http.MaxBytesHandler":      {extensionFromMiddleware(func(next http.Handler) http.Handler { return http.MaxBytesHandler(next, 3) }), 413, "Payload Too Large", ""},
-		"changes the answer's body": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) { next.ServeHTTP(uppercaseWriter{w}, r) }), 201, `POST SHOP.TEST /A?B`, "X-Endpoint: yes"},
+		"reads the body, and puts it back": {
+			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				all, _ := io.ReadAll(r.Body)
+				r.Header.Set("X-Test", string(all))
+				r.Body = io.NopCloser(strings.NewReader(string(all) + "!"))
+				r.ContentLength++
+				next.ServeHTTP(w, r)
+			}), 201, `x=["hello"] body="hello!"`, "",
+		},
+		"http.MaxBytesHandler": {
+			extensionFromMiddleware(func(next http.Handler) http.Handler { return http.MaxBytesHandler(next, 3) }), 413,
+			"Payload Too Large", "",
+		},
+		"changes the answer's body": {
+			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				next.ServeHTTP(uppercaseWriter{w}, r)
+			}), 201, `POST SHOP.TEST /A?B`, "X-Endpoint: yes",
+		},
 		"compresses": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			z := gzip.NewWriter(w)
 			defer func() { _ = z.Close() }()
 			w.Header().Set("Content-Encoding", "gzip")
 			next.ServeHTTP(compressingWriter{w, z}, r)
 		}), 201, "\x1f\x8b", "Content-Encoding: gzip"},
-		"panics": {extensionFromFunc(func(http.Handler, http.ResponseWriter, *http.Request) { panic("oh") }), 500, "", ""},
+		"panics": {
+			extensionFromFunc(func(http.Handler, http.ResponseWriter, *http.Request) { panic("oh") }), 500, "", "",
+		},
 		"panics at the answer": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			next.ServeHTTP(&panickingWriter{ResponseWriter: w}, r)
 		}), 500, "", ""},
@@ -171,7 +192,9 @@ var tenantFilter = extend.Filter("tenant", func(c tenantConfig) extend.Hooks {
 		Request: func(r *extend.Request) *extend.Reply {
 			tenantName := r.Header(c.Header)
 			if len(tenantName) <= c.Least {
-				return &extend.Reply{Status: 400, Body: "which tenant?", Why: "no tenant", Header: http.Header{"X-Why": {"a"}}}
+				return &extend.Reply{
+					Status: 400, Body: "which tenant?", Why: "no tenant", Header: http.Header{"X-Why": {"a"}},
+				}
 			}
 			r.SetPath("/" + tenantName + r.Path())
 			r.SetHeader("X-Test", "yes")
@@ -187,7 +210,9 @@ var tenantFilter = extend.Filter("tenant", func(c tenantConfig) extend.Hooks {
 
 func TestHooksModifyRequestAndResponse(t *testing.T) {
 	h := extendtest.Handler(t, tenantFilter, `{"header": "X-Tenant"}`, echoEndpoint)
-	for tenantName, want := range map[string]string{"": `202 400 "which tenant?"`, "a": `202 201 "GET shop.test /a/x x=[\"yes\"] body=\"\" <nil>"`} {
+	for tenantName, want := range map[string]string{
+		"": `202 400 "which tenant?"`, "a": `202 201 "GET shop.test /a/x x=[\"yes\"] body=\"\" <nil>"`,
+	} {
 		w := httptest.NewRecorder()
 		r := httptest.NewRequest(http.MethodGet, "http://shop.test/x", nil)
 		r.Header.Set("X-Tenant", tenantName)
@@ -200,7 +225,8 @@ func TestHooksModifyRequestAndResponse(t *testing.T) {
 
 func TestInvalidPluginConfigIsRejected(t *testing.T) {
 	for config, wantErr := range map[string]string{
-		`{"heeder":"x"}`: `"heeder"`, `{"least":-1}`: "negative", `{"least":"a"}`: "least", `{} {}`: "unexpected data after", `{`: "unexpected EOF",
+		`{"heeder":"x"}`: `"heeder"`, `{"least":-1}`: "negative", `{"least":"a"}`: "least",
+		`{} {}`: "unexpected data after", `{`: "unexpected EOF",
 	} {
 		if _, err := tenantFilter.New([]byte(config)); err == nil || !strings.Contains(err.Error(), wantErr) {
 			t.Errorf("%s: %v, want a word about %s", config, err, wantErr)

@@ -36,7 +36,9 @@ func writePartialResponse(w http.ResponseWriter) {
 const shortTimeout = 50 * time.Millisecond
 
 func timeoutHandlerExtension(d time.Duration) extend.Extension {
-	return extensionFromMiddleware(func(next http.Handler) http.Handler { return http.TimeoutHandler(next, d, "too late") })
+	return extensionFromMiddleware(func(next http.Handler) http.Handler {
+		return http.TimeoutHandler(next, d, "too late")
+	})
 }
 
 // deadline gives next a context that ends soon, and a ResponseWriter of its own if there is one.
@@ -81,25 +83,48 @@ func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
 		status   int
 		body     string // a part of it
 	}{
-		"http.TimeoutHandler, in time":                  {timeoutHandlerExtension(time.Minute), echoEndpoint, 201, "GET shop.test"},
-		"http.TimeoutHandler, no answer":                {timeoutHandlerExtension(shortTimeout), unresponsiveEndpoint, 503, "too late"},
-		"http.TimeoutHandler, half an answer":           {timeoutHandlerExtension(shortTimeout), stallingEndpoint, 503, "too late"},
-		"http.TimeoutHandler, an answer that is cut":    {timeoutHandlerExtension(time.Minute), abortingEndpoint, 502, ""},
-		"a deadline, no answer":                         {deadlineExtension(false), unresponsiveEndpoint, 504, "upstream request timeout"},
-		"a deadline and its own writer, no answer":      {deadlineExtension(true), unresponsiveEndpoint, 504, "UPSTREAM REQUEST TIMEOUT"},
-		"a goroutine of its own, no answer":             {earlyReturnExtension, unresponsiveEndpoint, 418, "not today"},
-		"a goroutine of its own, half an answer":        {earlyReturnExtension, stallingEndpoint, 418, "not today"},
-		"its own writer, and an answer that is cut off": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) { next.ServeHTTP(uppercaseWriter{w}, r) }), abortingEndpoint, statusAborted, ""},
-		"recovers from everything, and an answer that is cut off": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-			defer func() { _ = recover() }()
-			next.ServeHTTP(uppercaseWriter{w}, r)
-		}), abortingEndpoint, statusAborted, ""},
-		"aborts": {extensionFromFunc(func(http.Handler, http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }), echoEndpoint, statusAborted, ""},
-		"an answer of its own that is too long": {extensionFromFunc(func(_ http.Handler, w http.ResponseWriter, _ *http.Request) {
-			for range 1025 {
-				_, _ = w.Write(make([]byte, 1<<10))
-			}
-		}), echoEndpoint, 500, ""},
+		"http.TimeoutHandler, in time": {
+			timeoutHandlerExtension(time.Minute), echoEndpoint, 201, "GET shop.test",
+		},
+		"http.TimeoutHandler, no answer": {
+			timeoutHandlerExtension(shortTimeout), unresponsiveEndpoint, 503, "too late",
+		},
+		"http.TimeoutHandler, half an answer": {
+			timeoutHandlerExtension(shortTimeout), stallingEndpoint, 503, "too late",
+		},
+		"http.TimeoutHandler, an answer that is cut": {
+			timeoutHandlerExtension(time.Minute), abortingEndpoint, 502, "",
+		},
+		"a deadline, no answer": {
+			deadlineExtension(false), unresponsiveEndpoint, 504, "upstream request timeout",
+		},
+		"a deadline and its own writer, no answer": {
+			deadlineExtension(true), unresponsiveEndpoint, 504, "UPSTREAM REQUEST TIMEOUT",
+		},
+		"a goroutine of its own, no answer":      {earlyReturnExtension, unresponsiveEndpoint, 418, "not today"},
+		"a goroutine of its own, half an answer": {earlyReturnExtension, stallingEndpoint, 418, "not today"},
+		"its own writer, and an answer that is cut off": {
+			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				next.ServeHTTP(uppercaseWriter{w}, r)
+			}), abortingEndpoint, statusAborted, "",
+		},
+		"recovers from everything, and an answer that is cut off": {
+			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				defer func() { _ = recover() }()
+				next.ServeHTTP(uppercaseWriter{w}, r)
+			}), abortingEndpoint, statusAborted, "",
+		},
+		"aborts": {
+			extensionFromFunc(func(http.Handler, http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }),
+			echoEndpoint, statusAborted, "",
+		},
+		"an answer of its own that is too long": {
+			extensionFromFunc(func(_ http.Handler, w http.ResponseWriter, _ *http.Request) {
+				for range 1025 {
+					_, _ = w.Write(make([]byte, 1<<10))
+				}
+			}), echoEndpoint, 500, "",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -127,7 +152,8 @@ func TestTimeoutRaceYieldsCompleteResponse(t *testing.T) {
 				w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "http://shop.test/", nil)
 				r.Header.Set("Limit", (time.Duration(i*i) * time.Microsecond).String())
 				h.ServeHTTP(w, r)
-				if body := w.Body.String(); w.Code == http.StatusOK && body != whole || w.Code != http.StatusOK && w.Code < http.StatusBadGateway {
+				if body := w.Body.String(); w.Code == http.StatusOK && body != whole ||
+					w.Code != http.StatusOK && w.Code < http.StatusBadGateway {
 					t.Errorf("%d with %d bytes", w.Code, len(body))
 				}
 			}

@@ -43,7 +43,8 @@ func parseHostPort(text string, defaultPort uint16) (string, error) {
 
 // baseURL is what paths of an admin port are put behind: an address in any form of hostPort, or a URL with a path, such as that of a proxy before it.
 func parseBaseURL(text string, defaultPort uint16) (string, error) {
-	if u, err := url.Parse(text); err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" && (u.Scheme == "https" || u.Port() != "" && strings.Trim(u.Path, "/") != "") {
+	if u, err := url.Parse(text); err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" &&
+		(u.Scheme == "https" || u.Port() != "" && strings.Trim(u.Path, "/") != "") {
 		return strings.TrimSuffix(text, "/"), nil
 	}
 	address, err := parseHostPort(text, defaultPort)
@@ -53,7 +54,8 @@ func parseBaseURL(text string, defaultPort uint16) (string, error) {
 // listenAddress is hostPort for a port that is to be opened. There, no host before the colon means all addresses of this machine.
 func parseListenAddress(text string, defaultPort uint16) (string, error) {
 	address, err := parseHostPort(text, defaultPort)
-	if err == nil && strings.HasPrefix(strings.TrimSpace(text), ":") && !strings.HasPrefix(strings.TrimSpace(text), "::") {
+	if err == nil && strings.HasPrefix(strings.TrimSpace(text), ":") &&
+		!strings.HasPrefix(strings.TrimSpace(text), "::") {
 		_, port, _ := net.SplitHostPort(address)
 		address = ":" + port
 	}

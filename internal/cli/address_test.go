@@ -10,8 +10,10 @@ import (
 // Every command takes an address in each of these forms.
 func TestParseAddresses(t *testing.T) {
 	for text, want := range map[string]string{
-		"127.0.0.1:15000": "127.0.0.1:15000", "localhost:1": "localhost:1", ":15000": "127.0.0.1:15000", "15000": "127.0.0.1:15000", "http://localhost:2/": "localhost:2",
-		"HTTP://localhost:2": "localhost:2", "[::1]:3": "[::1]:3", "::1": "[::1]:9", "[::1]": "[::1]:9", "waypoint.shop": "waypoint.shop:9", "10.0.0.1": "10.0.0.1:9", " a:1 ": "a:1",
+		"127.0.0.1:15000": "127.0.0.1:15000", "localhost:1": "localhost:1", ":15000": "127.0.0.1:15000",
+		"15000": "127.0.0.1:15000", "http://localhost:2/": "localhost:2",
+		"HTTP://localhost:2": "localhost:2", "[::1]:3": "[::1]:3", "::1": "[::1]:9", "[::1]": "[::1]:9",
+		"waypoint.shop": "waypoint.shop:9", "10.0.0.1": "10.0.0.1:9", " a:1 ": "a:1",
 		"": "", "a:b": "", "a:70000": "", "a b": "", "http://": "", "user@host:1": "", "a/b:1": "",
 	} {
 		if got, err := parseHostPort(text, 9); got != want || (err == nil) != (want != "") {
@@ -19,14 +21,17 @@ func TestParseAddresses(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"localhost:15000": "http://localhost:15000", "http://localhost:15000/": "http://localhost:15000", "15000": "http://127.0.0.1:15000",
+		"localhost:15000": "http://localhost:15000", "http://localhost:15000/": "http://localhost:15000",
+		"15000": "http://127.0.0.1:15000",
 		"http://localhost:8001/api/v1/pods/waypoint:15000/proxy/": "http://localhost:8001/api/v1/pods/waypoint:15000/proxy", "https://admin.example": "https://admin.example",
 	} {
 		if got, err := parseBaseURL(text, 15000); got != want || err != nil {
 			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
 		}
 	}
-	for text, want := range map[string]string{":8080": ":8080", "8080": "127.0.0.1:8080", "[::]:80": "[::]:80", "::1": "[::1]:8080"} {
+	for text, want := range map[string]string{
+		":8080": ":8080", "8080": "127.0.0.1:8080", "[::]:80": "[::]:80", "::1": "[::1]:8080",
+	} {
 		if got, err := parseListenAddress(text, 8080); got != want || err != nil {
 			t.Errorf("to listen at %q: %q, %v; want %q", text, got, err, want)
 		}
@@ -76,7 +81,8 @@ func TestVersionFlag(t *testing.T) {
 		}
 		return out.String()
 	}
-	if flag, command := outputOf("--version"), outputOf("version"); flag != command || !strings.HasPrefix(flag, "gowaypoint "+version) {
+	if flag, command := outputOf("--version"),
+		outputOf("version"); flag != command || !strings.HasPrefix(flag, "gowaypoint "+version) {
 		t.Errorf("%q and %q", flag, command)
 	}
 }

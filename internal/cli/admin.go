@@ -10,7 +10,9 @@ import (
 )
 
 // adminSources is what the admin pages show of a server.
-func adminSources(s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func()) admin.Sources {
+func adminSources(
+	s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func(),
+) admin.Sources {
 	return admin.Sources{
 		Proxy: s, IgnoredSettings: reports, Version: version, Revision: buildRevision(), LogLevel: level,
 		Quit: func() { quit(); os.Exit(0) }, // no drain: that is what the page is for
@@ -27,7 +29,8 @@ func adminOptions(b *bootstrap.Bootstrap, log *slog.Logger) admin.Options {
 		prometheus = loopback
 	}
 	return admin.Options{
-		AdminAddr: joinHostPort(loopback, b.Ports.Admin), StatusAddr: joinHostPort(any, b.Ports.Status), HealthAddr: joinHostPort(any, b.Ports.Health),
+		AdminAddr: joinHostPort(loopback, b.Ports.Admin), StatusAddr: joinHostPort(any, b.Ports.Status),
+		HealthAddr:     joinHostPort(any, b.Ports.Health),
 		PrometheusAddr: joinHostPort(prometheus, b.Ports.Prometheus), Logger: log,
 	}
 }

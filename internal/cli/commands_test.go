@@ -37,7 +37,8 @@ func TestRequestCommand(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		err := sendAdminRequest(context.Background(), &out, s.URL, c.method, c.path, c.body)
-		if c.err == "" && (err != nil || !strings.Contains(out.String(), c.want)) || c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
+		if c.err == "" && (err != nil || !strings.Contains(out.String(), c.want)) ||
+			c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
 			t.Errorf("%s %s: %q, %v", c.method, c.path, out.String(), err)
 		}
 	}
@@ -72,13 +73,16 @@ func TestWaitUntilReady(t *testing.T) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}))
 	defer never.Close()
-	if err := waitUntilReady(short, never.Client(), never.URL, time.Millisecond); err == nil || !strings.Contains(err.Error(), "503") {
+	if err := waitUntilReady(short, never.Client(), never.URL, time.Millisecond); err == nil ||
+		!strings.Contains(err.Error(), "503") {
 		t.Errorf("never ready: %v", err)
 	}
 }
 
 func TestVersionCommand(t *testing.T) {
-	for args, want := range map[string]string{"version": "compatible with Istio ", "version -s": version, "version -o json": `"version":"` + version} {
+	for args, want := range map[string]string{
+		"version": "compatible with Istio ", "version -s": version, "version -o json": `"version":"` + version,
+	} {
 		var out bytes.Buffer
 		cmd := newRootCommand()
 		cmd.SetOut(&out)
@@ -91,14 +95,16 @@ func TestVersionCommand(t *testing.T) {
 
 func TestParseLogLevel(t *testing.T) {
 	for in, want := range map[string]slog.Level{
-		"": slog.LevelInfo, "default:info": slog.LevelInfo, "all:debug": slog.LevelDebug, "ads:debug,default:warn": slog.LevelWarn,
-		"error": slog.LevelError, "ads:debug": slog.LevelInfo, "default:none": slog.LevelError + 100,
+		"": slog.LevelInfo, "default:info": slog.LevelInfo, "all:debug": slog.LevelDebug,
+		"ads:debug,default:warn": slog.LevelWarn,
+		"error":                  slog.LevelError, "ads:debug": slog.LevelInfo, "default:none": slog.LevelError + 100,
 	} {
 		if got, invalid := parseLogLevel(in); got != want || invalid != nil {
 			t.Errorf("%q: %v, want %v; wrong: %q", in, got, want, invalid)
 		}
 	}
-	if got, invalid := parseLogLevel("default:verbose, ads:trace,WARN"); got != slog.LevelWarn || !slices.Equal(invalid, []string{"default:verbose", "ads:trace"}) {
+	if got, invalid := parseLogLevel("default:verbose, ads:trace,WARN"); got != slog.LevelWarn ||
+		!slices.Equal(invalid, []string{"default:verbose", "ads:trace"}) {
 		t.Errorf("levels that do not exist: %v, %q", got, invalid)
 	}
 }

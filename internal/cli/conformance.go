@@ -70,7 +70,8 @@ test could not be completed.`,
 		"the waypoint)")
 	p.StringArrayVar(&f.Paths, "path", nil, "path that may be sent to applications; a trailing * matches a prefix "+
 		"(repeatable)")
-	p.StringSliceVar(&f.ProbeServices, "probe", nil, "Services that are safe to receive every test request, as Service/NAMESPACE/NAME")
+	p.StringSliceVar(&f.ProbeServices, "probe", nil,
+		"Services that are safe to receive every test request, as Service/NAMESPACE/NAME")
 	p.BoolVar(&f.SendAll, "send-all", false, "permit any request; those that the policies allow will reach your "+
 		"applications")
 	p.BoolVar(&f.dryRun, "dry-run", false, "list the requests without sending them")
@@ -80,9 +81,11 @@ test could not be completed.`,
 	p.StringVarP(&f.output, "output", "o", "text", "output format: text, json or junit")
 	p.StringArrayVarP(&f.files, "filename", "f", nil, "manifest file or directory to read instead of the cluster's "+
 		"configuration (repeatable)")
-	p.StringVar(&f.waypointAddr, "waypoint", "", "host:port of the waypoint's HBONE port (default: use kubectl port-forward)")
-	p.StringVar(&f.adminAddr, "admin", "", "host:port of the waypoint's admin port, used to check which policy decided "+
-		"(default: use kubectl port-forward)")
+	p.StringVar(&f.waypointAddr, "waypoint", "",
+		"host:port of the waypoint's HBONE port (default: use kubectl port-forward)")
+	p.StringVar(&f.adminAddr, "admin", "",
+		"host:port of the waypoint's admin port, used to check which policy decided "+
+			"(default: use kubectl port-forward)")
 	p.StringVar(&f.sourceIP, "from", "127.0.0.1", "source IP that the waypoint sees for the test requests")
 	p.StringVar(&f.caCert, "ca-cert", "", "PEM file with the mesh's CA certificate, used to sign client certificates")
 	p.StringVar(&f.caKey, "ca-key", "", "PEM file with the private key for --ca-cert")
@@ -92,8 +95,9 @@ test could not be completed.`,
 		"use kubectl port-forward)")
 	p.StringVar(&f.istioNamespace, "istio-namespace", "istio-system", "namespace of istiod")
 	c.AddCommand(matrixCommand())
-	p.StringVar(&f.waypointIdentity, "waypoint-identity", "", "SPIFFE identity to expect from the waypoint (default: that "+
-		"of the Gateway's pods; with --waypoint, any mesh identity)")
+	p.StringVar(&f.waypointIdentity, "waypoint-identity", "",
+		"SPIFFE identity to expect from the waypoint (default: that "+
+			"of the Gateway's pods; with --waypoint, any mesh identity)")
 	return c
 }
 
@@ -108,7 +112,10 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 		flag        string
 		address     *string
 		defaultPort uint16
-	}{{"--waypoint", &f.waypointAddr, 15008}, {"--admin", &f.adminAddr, adminPort}, {"--istiod", &f.istiodAddr, 15012}} {
+	}{
+		{"--waypoint", &f.waypointAddr, 15008}, {"--admin", &f.adminAddr, adminPort},
+		{"--istiod", &f.istiodAddr, 15012},
+	} {
 		var err error
 		if *a.address == "" {
 			continue
@@ -169,7 +176,8 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 		return err
 	case conformance.CountOutcome(results, conformance.Differs) > 0:
 		return exitCode(1)
-	case conformance.CountOutcome(results, conformance.Agrees) == 0, conformance.CountOutcome(results, conformance.Failed) > 0:
+	case conformance.CountOutcome(results, conformance.Agrees) == 0,
+		conformance.CountOutcome(results, conformance.Failed) > 0:
 		return exitCode(2)
 	}
 	return nil
@@ -182,7 +190,9 @@ func printJSON(cmd *cobra.Command, v any) error {
 }
 
 // plan reads the configuration and says what to ask.
-func (f *conformanceFlags) buildPlan(ctx context.Context, cmd *cobra.Command, cluster *conformance.Cluster) (*conformance.Plan, error) {
+func (f *conformanceFlags) buildPlan(
+	ctx context.Context, cmd *cobra.Command, cluster *conformance.Cluster,
+) (*conformance.Plan, error) {
 	var err error
 	if f.SourceIP, err = netip.ParseAddr(f.sourceIP); err != nil {
 		return nil, fmt.Errorf("--from: %w", err)
@@ -240,7 +250,9 @@ func (f *conformanceFlags) newClient(ctx context.Context, cluster *conformance.C
 	}
 	istiod := &conformance.IstiodIssuer{
 		ServerName: "istiod." + f.istioNamespace + ".svc",
-		Token:      func(namespace, account string) (string, error) { return cluster.CreateToken(ctx, namespace, account) },
+		Token: func(namespace, account string) (string, error) {
+			return cluster.CreateToken(ctx, namespace, account)
+		},
 	}
 	if istiod.Roots, err = cluster.RootCerts(ctx, f.namespace); err != nil {
 		return nil, err
@@ -266,7 +278,8 @@ names start with "` + conformance.MatrixPrefix + `".`,
   waypoint conformance matrix -n shop | kubectl delete -f -`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			_, err := fmt.Fprint(cmd.OutOrStdout(), conformance.Matrix(namespace, cmp.Or(strings.Join(args, ""), "waypoint")))
+			_, err := fmt.Fprint(cmd.OutOrStdout(),
+				conformance.Matrix(namespace, cmp.Or(strings.Join(args, ""), "waypoint")))
 			return err
 		},
 	}

@@ -63,7 +63,8 @@ the complete mesh.`,
 				if err := demo.Init(initDir); err != nil {
 					return err
 				}
-				fmt.Fprintf(o.Out, "wrote the demo manifests to %[1]s; run them with: waypoint demo -f %[1]s\n", initDir)
+				fmt.Fprintf(o.Out,
+					"wrote the demo manifests to %[1]s; run them with: waypoint demo -f %[1]s\n", initDir)
 				return nil
 			}
 			if !once {
@@ -76,12 +77,14 @@ the complete mesh.`,
 			return err
 		},
 	}
-	c.Flags().StringArrayVarP(&o.Paths, "filename", "f", nil, "manifest file or directory with policies, routes, plugins, "+
-		"Services, workloads or a Gateway (repeatable)")
+	c.Flags().StringArrayVarP(&o.Paths, "filename", "f", nil,
+		"manifest file or directory with policies, routes, plugins, "+
+			"Services, workloads or a Gateway (repeatable)")
 	c.Flags().StringVar(&initDir, "init", "", "write the built-in manifests to this directory and exit")
 	c.Flags().StringToStringVar(&o.Backends, "backend", nil, "use your own local server as a Service's backend, such "+
 		"as cart=localhost:3000")
-	c.Flags().BoolVar(&o.Traffic, "traffic", false, "run a small shop with generated requests, some denials and a failing Service")
+	c.Flags().BoolVar(&o.Traffic, "traffic", false,
+		"run a small shop with generated requests, some denials and a failing Service")
 	c.Flags().BoolVar(&once, "once", false, "run a built-in scenario, print the results and exit (with code 1 if a "+
 		"response is unexpected)")
 	c.Flags().StringVar(&o.Listen, "listen", "", "address for test requests (default 127.0.0.1:8080, or a free port "+

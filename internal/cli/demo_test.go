@@ -112,7 +112,9 @@ func TestDemoReload(t *testing.T) {
 	out := &syncBuffer{}
 	done := make(chan error, 1)
 	go func() {
-		done <- demo.Run(ctx, demo.Options{Paths: []string{dir}, AnyPort: true, Out: out, Version: version, Admin: adminSources})
+		done <- demo.Run(ctx, demo.Options{
+			Paths: []string{dir}, AnyPort: true, Out: out, Version: version, Admin: adminSources,
+		})
 	}()
 	defer func() {
 		cancel()
@@ -151,7 +153,9 @@ func TestDemoReload(t *testing.T) {
 		}
 	}
 	write(strings.Replace(string(b), "methods:", "method:", 1))
-	out.waitFor(t, "document 1, AuthorizationPolicy default/allow-get: spec.rules[0].to[0].operation.method: unknown field; did you mean methods?")
+	out.waitFor(t,
+		"document 1, AuthorizationPolicy default/allow-get: spec.rules[0].to[0].operation.method: unknown field; "+
+			"did you mean methods?")
 	if got := post(); got != 403 {
 		t.Errorf("POST under a broken file: %d, want 403 as before", got)
 	}

@@ -43,8 +43,9 @@ var commandsTestedElsewhere = []struct{ prefix, test string }{
 
 var (
 	// typed is a line that somebody types, rather than one that a program prints.
-	commandLinePattern = regexp.MustCompile(`^(?:\$ )?((?:cd|curl|docker|go|helm|istioctl|kind|kubectl|make|podman|skopeo|waypoint) .*)$`)
-	curlPattern        = regexp.MustCompile(`^curl (?:-X ([A-Z]+) )?http://127\.0\.0\.1:8080(/\S*) +# (\d+)`)
+	commandLinePattern = regexp.MustCompile(
+		`^(?:\$ )?((?:cd|curl|docker|go|helm|istioctl|kind|kubectl|make|podman|skopeo|waypoint) .*)$`)
+	curlPattern = regexp.MustCompile(`^curl (?:-X ([A-Z]+) )?http://127\.0\.0\.1:8080(/\S*) +# (\d+)`)
 )
 
 // Every command of the documents is run by a test. `waypoint demo` is run here, and the requests after it are sent to it.
@@ -72,7 +73,9 @@ func TestDocumentedCommandsAreTested(t *testing.T) {
 				command, _, _ := strings.Cut(line, "  # ")
 				request := curlPattern.FindStringSubmatch(line)
 				switch {
-				case slices.ContainsFunc(commandsTestedElsewhere, func(r struct{ prefix, test string }) bool { return strings.HasPrefix(command+" ", r.prefix) }):
+				case slices.ContainsFunc(commandsTestedElsewhere, func(r struct{ prefix, test string }) bool {
+					return strings.HasPrefix(command+" ", r.prefix)
+				}):
 				case command == "make demo":
 					address = startDemo(t, []string{"demo"})
 				case strings.HasPrefix(command, "waypoint demo"):

@@ -30,7 +30,9 @@ func TestDocsContainSearchTerms(t *testing.T) {
 			"TLS origination", "response header", "CORS", "load balancing", "locality", "fault injection",
 			"traffic split", "mirroring", "sticky sessions", "health check", "redirect",
 		},
-		"docs/guides/troubleshooting.md":             {"upstream", "upstream connect error", "503", "RBAC: access denied"},
+		"docs/guides/troubleshooting.md": {
+			"upstream", "upstream connect error", "503", "RBAC: access denied",
+		},
 		"docs/guides/upgrade.md":                     {"upgrade", "downgrade", "uninstall"},
 		"docs/concepts/memory.md":                    {"OOM", "load shedding", "flow control", "GOMEMLIMIT"},
 		"docs/concepts/request-flow.md":              {"HBONE", "ztunnel", "xDS", "glossary"},

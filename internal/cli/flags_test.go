@@ -54,7 +54,8 @@ func TestFilenameFlag(t *testing.T) {
 		}
 		list, ok := f.Value.(pflag.SliceValue)
 		if f.Name != "filename" || !ok || !slices.Equal(list.GetSlice(), []string{"a", "b,c", "d", "e"}) {
-			t.Errorf("%s: -f is --%s with value %s; want --filename with all four values", c.CommandPath(), f.Name, f.Value)
+			t.Errorf("%s: -f is --%s with value %s; want --filename with all four values", c.CommandPath(),
+				f.Name, f.Value)
 		}
 	}
 	for _, name := range []string{"check", "lint", "conformance", "demo", "preflight"} {
@@ -105,7 +106,8 @@ func TestClusterFlagsReachKubectl(t *testing.T) {
 
 func TestCommandsAreGrouped(t *testing.T) {
 	for _, c := range allCommands(newRootCommand()) {
-		if c.HasParent() && len(c.Parent().Commands()) > 1 && !c.Parent().ContainsGroup(c.GroupID) && c.Name() != "version" {
+		if c.HasParent() && len(c.Parent().Commands()) > 1 && !c.Parent().ContainsGroup(c.GroupID) &&
+			c.Name() != "version" {
 			t.Errorf("%s is not in a group", c.CommandPath())
 		}
 	}
@@ -138,7 +140,8 @@ func TestFlagValuesAreCompleted(t *testing.T) {
 	if checked < 20 {
 		t.Errorf("only %d flags list their values", checked)
 	}
-	if out, _ := runCommand(t, cobra.ShellCompRequestCmd, "authz", "lint", "--disable", ""); !strings.Contains(out, "path-bypass\n") {
+	if out, _ := runCommand(t, cobra.ShellCompRequestCmd, "authz", "lint", "--disable",
+		""); !strings.Contains(out, "path-bypass\n") {
 		t.Errorf("lint --disable completes %q, want the rule IDs", out)
 	}
 }
@@ -156,7 +159,8 @@ This page contains the ` + "`--help`" + ` text of every command. To set up shell
 |---|---|
 | 0 | The command succeeded. |
 | 1 | The command ran and the result is negative: a denied request, a failed check, a lint finding or a difference. |
-| 2 | The flags, arguments or input are invalid. ` + "`authz`, `preflight` and `conformance`" + ` also use 2 when they cannot produce a result. |
+| 2 | The flags, arguments or input are invalid. ` + "`authz`, `preflight` and `conformance`" +
+	` also use 2 when they cannot produce a result. |
 | 255 | Any other error, such as an unreachable cluster or admin port. This is the code that pilot-agent uses. |
 
 ## Commands

@@ -54,7 +54,8 @@ func (f *gcTuner) scheduleAdjust() {
 // adjust is called by one goroutine at a time.
 func (f *gcTuner) adjustGCPercent() {
 	metrics.Read(f.samples)
-	percent := gcPercentForFloor(f.floor, f.samples[0].Value.Uint64(), f.samples[1].Value.Uint64()+f.samples[2].Value.Uint64())
+	percent := gcPercentForFloor(f.floor, f.samples[0].Value.Uint64(),
+		f.samples[1].Value.Uint64()+f.samples[2].Value.Uint64())
 	// To set it stops the world for some microseconds: not for trifles.
 	if d := percent - f.gcPercent; d*10 < -f.gcPercent || d*10 > f.gcPercent {
 		f.gcPercent = percent

@@ -31,8 +31,9 @@ func newLogger(w io.Writer, asJSON bool, level *slog.LevelVar) *slog.Logger {
 
 // levels are those of Istio's --log_output_level.
 var logLevels = map[string]slog.Level{
-	"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError, "fatal": slog.LevelError,
-	"none": slog.LevelError + 100,
+	"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError,
+	"fatal": slog.LevelError,
+	"none":  slog.LevelError + 100,
 }
 
 // logLevel reads --log_output_level: "scope:level,…", of which the default scope's counts ("default" or "all", or a level alone). wrong are the

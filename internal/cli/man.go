@@ -21,7 +21,8 @@ func releaseCommands() []*cobra.Command {
 				return err
 			}
 			cmd.Root().DisableAutoGenTag = true // the day of the build
-			return doc.GenManTree(cmd.Root(), &doc.GenManHeader{Section: "1", Source: "gowaypoint " + version, Manual: "gowaypoint"}, args[0])
+			return doc.GenManTree(cmd.Root(),
+				&doc.GenManHeader{Section: "1", Source: "gowaypoint " + version, Manual: "gowaypoint"}, args[0])
 		},
 	}}
 }

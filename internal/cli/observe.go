@@ -59,7 +59,9 @@ func (f *observeFlags) adminURL(c *cobra.Command, args []string) (string, error)
 }
 
 // follow connects to the waypoint's replicas, calls use, and disconnects.
-func (f *observeFlags) withReplicas(c *cobra.Command, args []string, use func(context.Context, *replicas.Set) error) error {
+func (f *observeFlags) withReplicas(
+	c *cobra.Command, args []string, use func(context.Context, *replicas.Set) error,
+) error {
 	// A closed terminal or pipe would otherwise kill this process before it has
 	// stopped its kubectl processes.
 	ctx, stop := signal.NotifyContext(c.Context(), syscall.SIGHUP)

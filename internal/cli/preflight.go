@@ -36,7 +36,9 @@ anything differs), 2 if the input cannot be read.`,
 				return usageError{fmt.Errorf("invalid --output %q: must be json", output)}
 			}
 			if files = append(files, args...); len(files) > 1 {
-				return usageError{fmt.Errorf("got %d files, but preflight reads only one config_dump at a time", len(files))}
+				return usageError{
+					fmt.Errorf("got %d files, but preflight reads only one config_dump at a time", len(files)),
+				}
 			}
 			r, err := checkConfigDump(cmd.InOrStdin(), files, extensions)
 			if err != nil {
@@ -58,7 +60,8 @@ anything differs), 2 if the input cannot be read.`,
 	}
 	c.Flags().StringVarP(&output, "output", "o", "", "output format: json (default: text)")
 	complete.Values(c, "output", "json")
-	c.Flags().StringArrayVarP(&files, "filename", "f", nil, `config_dump file, instead of the FILE argument; "-" is standard input`)
+	c.Flags().StringArrayVarP(&files, "filename", "f", nil,
+		`config_dump file, instead of the FILE argument; "-" is standard input`)
 	c.Flags().BoolVar(&strict, "strict", false, "also exit with code 1 if a setting differs")
 	return c
 }

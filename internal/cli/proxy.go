@@ -77,7 +77,9 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	setStderrNonblocking()
 	signal.Ignore(syscall.SIGPIPE) // who reads the log may go away: then its lines are lost, and nothing else
 
-	b, err := bootstrap.Load(bootstrap.Options{Args: append([]string{"proxy"}, args...), Env: os.Environ(), Version: version})
+	b, err := bootstrap.Load(bootstrap.Options{
+		Args: append([]string{"proxy"}, args...), Env: os.Environ(), Version: version,
+	})
 	if err != nil {
 		return err
 	}
@@ -95,7 +97,8 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	if err := store.SetExtraAnchors(b.ExtraTrustAnchors); err != nil {
 		return fmt.Errorf("ProxyConfig.caCertificatesPem: %w", err)
 	}
-	registry := waypoint.NewRegistry(b.Node, metrics.MeshOptions{Buckets: b.Stats.Buckets, Idle: b.Stats.EvictionInterval}, log)
+	registry := waypoint.NewRegistry(b.Node,
+		metrics.MeshOptions{Buckets: b.Stats.Buckets, Idle: b.Stats.EvictionInterval}, log)
 	b.Identity.Log, b.Identity.Node, b.Identity.CSR.OnRequestDone = log, b.Node, admin.NewCSRObserver(registry.Agent)
 	source, err := identity.NewSource(b.Identity)
 	if err != nil {
@@ -104,13 +107,19 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	log.Info("workload certificate", "source", source.String())
 
 	server, err := waypoint.New(waypoint.Config{
-		Node: b.Node, XDS: xdsConfig(b), IdentitySource: source, Secrets: store, Network: b.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue(),
-		Registry: registry, LogDenialReasons: b.LogReasons, DisableFailureLog: b.DisableFailureLog, ConnectionLifetime: b.ConnectionLifetime, MaxConnections: b.MaxConnections, TrustedGateways: b.TrustedGateways, DialPolicy: dialPolicy(b),
+		Node: b.Node, XDS: xdsConfig(b), IdentitySource: source, Secrets: store,
+		Network:  b.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue(),
+		Registry: registry, LogDenialReasons: b.LogReasons, DisableFailureLog: b.DisableFailureLog,
+		ConnectionLifetime: b.ConnectionLifetime, MaxConnections: b.MaxConnections, TrustedGateways: b.TrustedGateways,
+		DialPolicy: dialPolicy(b),
 		// In the configuration, zero means "close immediately" instead of "default".
 		DrainTime: max(b.ProxyConfig.GetDrainDuration().AsDuration(), time.Nanosecond),
-		Drain:     waypoint.DrainOptions{GracePeriod: b.Drain.Termination, ExitOnZeroStreams: b.Drain.ExitOnZero, MinDuration: b.Drain.Minimum},
-		Logger:    log, LogFiles: files, Compressors: brotli.Libraries(), Extensions: extensions, InsecureRegistries: b.InsecureRegistries,
-		WasmBlockedRanges: b.WasmBlockedRanges, WasmMaxBytes: b.WasmMaxBytes,
+		Drain: waypoint.DrainOptions{
+			GracePeriod: b.Drain.Termination, ExitOnZeroStreams: b.Drain.ExitOnZero, MinDuration: b.Drain.Minimum,
+		},
+		Logger: log, LogFiles: files, Compressors: brotli.Libraries(), Extensions: extensions,
+		InsecureRegistries: b.InsecureRegistries,
+		WasmBlockedRanges:  b.WasmBlockedRanges, WasmMaxBytes: b.WasmMaxBytes,
 	})
 	if err != nil {
 		return err
@@ -131,7 +140,10 @@ func dialPolicy(b *bootstrap.Bootstrap) cluster.DialPolicy {
 }
 
 // serveWithAdmin runs the server and its admin ports; these answer through the drain.
-func serveWithAdmin(ctx context.Context, server *waypoint.Server, b *bootstrap.Bootstrap, level *slog.LevelVar, quit func(), log *slog.Logger) error {
+func serveWithAdmin(
+	ctx context.Context, server *waypoint.Server, b *bootstrap.Bootstrap, level *slog.LevelVar, quit func(),
+	log *slog.Logger,
+) error {
 	sources := adminSources(server, b.Reports, level, quit)
 	sources.StatsInclusion = b.Stats.Asked
 	a := admin.New(sources, adminOptions(b, log))
@@ -192,7 +204,8 @@ const (
 
 func xdsConfig(b *bootstrap.Bootstrap) xdsclient.Config {
 	d := b.Discovery
-	c := xdsclient.Config{Target: d.Address, Plaintext: d.Plaintext, ServerName: d.ServerName, Metadata: map[string]string{},
+	c := xdsclient.Config{Target: d.Address, Plaintext: d.Plaintext, ServerName: d.ServerName,
+		Metadata:  map[string]string{},
 		Keepalive: d.KeepaliveInterval, KeepaliveTimeout: d.KeepaliveTimeout}
 	for k, v := range d.Headers {
 		c.Metadata[k] = v

@@ -30,7 +30,8 @@ func requestCommand() *cobra.Command {
 			if len(args) == 3 {
 				body = args[2]
 			}
-			return sendAdminRequest(cmd.Context(), cmd.OutOrStdout(), fmt.Sprintf("http://localhost:%d", port), args[0], args[1], body)
+			return sendAdminRequest(cmd.Context(), cmd.OutOrStdout(), fmt.Sprintf("http://localhost:%d", port),
+				args[0], args[1], body)
 		},
 	}
 	c.Flags().IntVar(&port, "debug-port", 15000, "local port to send the request to: 15000, 15020, 15021 or 15004")
@@ -45,7 +46,8 @@ const requestTimeout = 60 * time.Second
 func sendAdminRequest(ctx context.Context, out io.Writer, base, method, path, body string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, strings.ToUpper(method), base+"/"+strings.TrimPrefix(path, "/"), strings.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, strings.ToUpper(method), base+"/"+strings.TrimPrefix(path, "/"),
+		strings.NewReader(body))
 	if err != nil {
 		return err
 	}

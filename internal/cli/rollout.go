@@ -38,7 +38,9 @@ func (f *rolloutFlags) registerWithConfirm(c *cobra.Command) *cobra.Command {
 }
 
 // do prints the steps, or does them. It does neither if they would leave a policy without anybody who enforces it, unless told to go on.
-func (f *rolloutFlags) runSteps(c *cobra.Command, state *rollout.NamespaceState, steps []rollout.Step, notes ...string) error {
+func (f *rolloutFlags) runSteps(
+	c *cobra.Command, state *rollout.NamespaceState, steps []rollout.Step, notes ...string,
+) error {
 	out, k := c.OutOrStdout(), f.cluster.kubectlCommand()
 	unenforced, err := state.UnenforcedAfter(steps)
 	for _, l := range unenforced {
@@ -122,7 +124,8 @@ and stops, unless you pass --force.`,
 			return f.runSteps(c, state, steps, notes...)
 		},
 	}
-	c.Flags().StringVar(&o.Account, "service-account", "", "service account whose pods will use the waypoint (required)")
+	c.Flags().StringVar(&o.Account, "service-account", "",
+		"service account whose pods will use the waypoint (required)")
 	c.Flags().StringVar(&o.Waypoint, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
 	c.Flags().StringVar(&o.Image, "image", "", "container image for the waypoint (required; an empty value selects "+
 		"Istio's Envoy image)")

@@ -42,7 +42,9 @@ each replica. The output reports how many were skipped.
 				return err
 			}
 			q := url.Values{}
-			for name, value := range map[string]string{"service": service, "path": path, "status": status, "client": client} {
+			for name, value := range map[string]string{
+				"service": service, "path": path, "status": status, "client": client,
+			} {
 				if value != "" {
 					q.Set(name, value)
 				}
@@ -126,7 +128,8 @@ func formatTapLine(l *admin.TapLine) string {
 	if to := r.Backend + r.RewrittenPath; to != "" {
 		target += " (sent to " + to + ")"
 	}
-	text := fmt.Sprintf("%s %s %s from %s: %s in %s", r.At.Local().Format(time.TimeOnly), cmp.Or(r.Method, "TCP"), target, r.Client, result,
+	text := fmt.Sprintf("%s %s %s from %s: %s in %s", r.At.Local().Format(time.TimeOnly), cmp.Or(r.Method, "TCP"),
+		target, r.Client, result,
 		time.Duration(r.Millis*float64(time.Millisecond)).Round(100*time.Microsecond))
 	if r.Reason != "" {
 		text += ": " + r.Reason

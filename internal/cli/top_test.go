@@ -70,17 +70,20 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 	defer front.Close()
 
 	var w top.Window
-	if err := json.Unmarshal([]byte(runTop(ctx, t, &syncBuffer{}, "--admin", front.URL, "--once", "--json", "--interval", "500ms")), &w); err != nil {
+	if err := json.Unmarshal([]byte(runTop(ctx, t, &syncBuffer{}, "--admin", front.URL, "--once", "--json",
+		"--interval", "500ms")), &w); err != nil {
 		t.Fatal(err)
 	}
 	if len(w.Routes) != 1 || w.Seconds < 0.4 {
 		t.Fatalf("%+v", w)
 	}
-	if r := w.Routes[0]; !strings.HasPrefix(r.Service, "helloworld.") || r.Requests < 2 || r.Errors != 0 || r.Denied < r.Requests/2-1 || r.Denied > r.Requests/2+1 ||
+	if r := w.Routes[0]; !strings.HasPrefix(r.Service, "helloworld.") || r.Requests < 2 || r.Errors != 0 ||
+		r.Denied < r.Requests/2-1 || r.Denied > r.Requests/2+1 ||
 		r.P50 <= 0 || r.P99 < r.P50 || r.Rate < 1 {
 		t.Errorf("%+v", r)
 	}
-	if p := w.Policies; len(p) < 2 || p[0].Policy != "none" || p[0].Result != "denied" || p[0].InWindow == 0 || p[1].Policy != "default/allow-get" || p[1].Result != "allowed" || p[1].InWindow == 0 {
+	if p := w.Policies; len(p) < 2 || p[0].Policy != "none" || p[0].Result != "denied" || p[0].InWindow == 0 ||
+		p[1].Policy != "default/allow-get" || p[1].Result != "allowed" || p[1].InWindow == 0 {
 		t.Errorf("%+v", p)
 	}
 
@@ -129,7 +132,8 @@ func TestTopErrorMessages(t *testing.T) {
 	other := httptest.NewServer(http.NotFoundHandler())
 	defer other.Close()
 	for _, c := range []struct{ url, interval, want string }{
-		{other.URL, "1s", "check that --admin points to a gowaypoint admin port"}, {"http://127.0.0.1:1", "1s", "cannot reach the waypoint's " +
+		{other.URL, "1s", "check that --admin points to a gowaypoint admin port"},
+		{"http://127.0.0.1:1", "1s", "cannot reach the waypoint's " +
 			"admin port"},
 		{other.URL, "1ms", "invalid --interval 1ms: must be at least 100ms"},
 	} {

@@ -28,7 +28,8 @@ func versionCommand() *cobra.Command {
 			switch {
 			case output == "json":
 				return json.NewEncoder(out).Encode(map[string]any{"clientVersion": map[string]string{
-					"version": version, "revision": buildRevision(), "golang_version": runtime.Version(), "istio_version": bootstrap.IstioVersion,
+					"version": version, "revision": buildRevision(), "golang_version": runtime.Version(),
+					"istio_version": bootstrap.IstioVersion,
 				}})
 			case output != "":
 				return usageError{fmt.Errorf("invalid --output %q: must be json", output)}
@@ -47,7 +48,8 @@ func versionCommand() *cobra.Command {
 }
 
 func versionString() string {
-	return fmt.Sprintf("gowaypoint %s (revision %s, %s), compatible with Istio %s", version, buildRevision(), runtime.Version(), bootstrap.IstioVersion)
+	return fmt.Sprintf("gowaypoint %s (revision %s, %s), compatible with Istio %s", version, buildRevision(),
+		runtime.Version(), bootstrap.IstioVersion)
 }
 
 // revision is the commit that the binary was built from. `go install …@latest` knows the module's version alone, which is a tag, or has the commit at its end.

@@ -35,7 +35,8 @@ func (s *environment) printBanner(out io.Writer) {
 	fmt.Fprintf(out, "  admin    http://%s/config_dump, /clusters, /listeners\n", s.admin.AdminAddr())
 	fmt.Fprintf(out, "  live     waypoint top --admin http://%s\n", s.admin.AdminAddr())
 	fmt.Fprintf(out, "  census   http://%s/census   unsupported configuration\n", s.admin.AdminAddr())
-	fmt.Fprintf(out, "  traces   every request is sent over OTLP/gRPC to the demo's collector at %s\n", s.collector.addr())
+	fmt.Fprintf(out, "  traces   every request is sent over OTLP/gRPC to the demo's collector at %s\n",
+		s.collector.addr())
 	fmt.Fprintf(out, "  log      %s\n\n", s.logFile)
 }
 

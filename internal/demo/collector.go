@@ -37,7 +37,9 @@ func (s *spanCollector) addr() string { return s.listener.Addr().String() }
 func (s *spanCollector) close() { s.grpc.Stop() }
 
 // Export implements the collector.
-func (s *spanCollector) Export(_ context.Context, req *collectorv1.ExportTraceServiceRequest) (*collectorv1.ExportTraceServiceResponse, error) {
+func (s *spanCollector) Export(
+	_ context.Context, req *collectorv1.ExportTraceServiceRequest,
+) (*collectorv1.ExportTraceServiceResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range req.GetResourceSpans() {

@@ -94,7 +94,8 @@ var testSourceIP = netip.MustParseAddr("10.244.9.9")
 
 func startConformanceDemo(t *testing.T) *environment {
 	t.Helper()
-	s, err := startEnvironment(t.Context(), testOptions(&bytes.Buffer{}), []manifests.File{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}})
+	s, err := startEnvironment(t.Context(), testOptions(&bytes.Buffer{}),
+		[]manifests.File{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +105,8 @@ func startConformanceDemo(t *testing.T) *environment {
 
 func conformancePlan(t *testing.T, o conformance.Options) *conformance.Plan {
 	t.Helper()
-	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}},
+		manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,18 +143,22 @@ func (s *environment) runConformance(t *testing.T, plan *conformance.Plan, perSe
 // can, on its admin port.
 func TestConformanceOnTCPPorts(t *testing.T) {
 	s := startConformanceDemo(t)
-	plan := conformancePlan(t, conformance.Options{Services: []string{"Service/default/closed", "Service/default/sync"}})
+	plan := conformancePlan(t,
+		conformance.Options{Services: []string{"Service/default/closed", "Service/default/sync"}})
 	for _, fault := range []struct{ name, old, new string }{
 		{"none", "", ""},
 		{"all are refused", `"9000"`, `"9001"`},
 		{"all are let through", "namespaces: [sync]", `namespaces: ["*"]`},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
-			if err := s.applyManifests(t.Context(), []manifests.File{{Name: "mesh.yaml", Data: []byte(strings.Replace(conformanceManifests, fault.old, fault.new, 1))}}); err != nil {
+			if err := s.applyManifests(t.Context(), []manifests.File{
+				{Name: "mesh.yaml", Data: []byte(strings.Replace(conformanceManifests, fault.old, fault.new, 1))},
+			}); err != nil {
 				t.Fatal(err)
 			}
 			results := s.runConformance(t, plan, 50) // it tells of 100 in a second
-			agree, differ := conformance.CountOutcome(results, conformance.Agrees), conformance.CountOutcome(results, conformance.Differs)
+			agree, differ := conformance.CountOutcome(results, conformance.Agrees),
+				conformance.CountOutcome(results, conformance.Differs)
 			if (differ == 0) != (fault.name == "none") || agree == 0 || agree+differ != len(results) {
 				t.Errorf("%+v", results)
 			}
@@ -172,7 +178,8 @@ func TestConformanceFindsFaults(t *testing.T) {
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			faulty := strings.Replace(conformanceManifests, fault.old, fault.new, 1)
-			if err := s.applyManifests(t.Context(), []manifests.File{{Name: "mesh.yaml", Data: []byte(faulty)}}); err != nil {
+			if err := s.applyManifests(t.Context(),
+				[]manifests.File{{Name: "mesh.yaml", Data: []byte(faulty)}}); err != nil {
 				t.Fatal(err)
 			}
 			results := s.runConformance(t, plan, 10_000)
@@ -181,7 +188,8 @@ func TestConformanceFindsFaults(t *testing.T) {
 				t.Fatal(err)
 			}
 			differ := conformance.CountOutcome(results, conformance.Differs)
-			if (differ == 0) != (fault.name == "none") || conformance.CountOutcome(results, conformance.Failed) > 0 || differ+conformance.CountOutcome(results, conformance.Agrees) < 100 {
+			if (differ == 0) != (fault.name == "none") || conformance.CountOutcome(results, conformance.Failed) > 0 ||
+				differ+conformance.CountOutcome(results, conformance.Agrees) < 100 {
 				t.Error(report.String())
 			}
 		})

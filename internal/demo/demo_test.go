@@ -37,7 +37,8 @@ func TestOnceReportsUnexpectedResponses(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 	for _, want := range []string{
-		"UNEXPECTED: got status 200, expected 403", "UNEXPECTED: got status 403, expected 200", `expected "Hello version: v9"`,
+		"UNEXPECTED: got status 200, expected 403", "UNEXPECTED: got status 403, expected 200",
+		`expected "Hello version: v9"`,
 		`expected "rbac_access_denied_matched_policy[another]"`, "0 of 4 as expected",
 	} {
 		if !strings.Contains(out.String(), want) {
@@ -85,10 +86,12 @@ spec:
 func TestTCPPolicyEnforcement(t *testing.T) {
 	for _, mode := range []string{"ambient", "none"} {
 		t.Run(mode, func(t *testing.T) {
-			text := strings.Replace(tcpMeshYAML, "{app: echo}}\nspec: {containers", "{app: echo, istio.io/dataplane-mode: "+mode+"}}\nspec: {containers", 1)
+			text := strings.Replace(tcpMeshYAML, "{app: echo}}\nspec: {containers",
+				"{app: echo, istio.io/dataplane-mode: "+mode+"}}\nspec: {containers", 1)
 			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 			defer cancel()
-			s, err := startEnvironment(ctx, testOptions(&bytes.Buffer{}), []manifests.File{{Name: "tcp.yaml", Data: []byte(text)}})
+			s, err := startEnvironment(ctx, testOptions(&bytes.Buffer{}),
+				[]manifests.File{{Name: "tcp.yaml", Data: []byte(text)}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -131,7 +134,8 @@ func TestFindDestination(t *testing.T) {
 		t.Fatal(err)
 	}
 	for to, want := range map[string]string{
-		"": "echo:9000", "echo": "echo:9000", "echo:7000": "echo:7000", "echo.default": "echo:9000", "echo.default.svc:7000": "echo:7000",
+		"": "echo:9000", "echo": "echo:9000", "echo:7000": "echo:7000", "echo.default": "echo:9000",
+		"echo.default.svc:7000":          "echo:7000",
 		"echo.default.svc.cluster.local": "echo:9000", "echo.other": "", "ech": "", "echo.def": "", "echo:http": "",
 	} {
 		got := ""

@@ -201,9 +201,12 @@ func (s *environment) startControlPlane(ctx context.Context) error {
 // put makes a mesh the one in force, as far as the demo's own parts go. The waypoint follows; see inForce.
 func (s *environment) publishMesh(mesh *manifests.Mesh) error {
 	if old := s.mesh.Load(); old != nil && old.Waypoint != mesh.Waypoint {
-		return fmt.Errorf("the waypoint cannot be changed from %s/%s while the demo is running; restart the demo", old.Waypoint.Namespace, old.Waypoint.Name)
+		return fmt.Errorf("the waypoint cannot be changed from %s/%s while the demo is running; restart the demo",
+			old.Waypoint.Namespace, old.Waypoint.Name)
 	}
-	resources, err := controlplane.Build(mesh, controlplane.Options{AccessLog: s.accessLogPath(), Collector: s.collector.addr(), JWKS: s.issuer.jwks})
+	resources, err := controlplane.Build(mesh, controlplane.Options{
+		AccessLog: s.accessLogPath(), Collector: s.collector.addr(), JWKS: s.issuer.jwks,
+	})
 	if err != nil {
 		return err
 	}
@@ -225,7 +228,9 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 	for file, text := range map[string]string{
 		"var/run/secrets/istio/root-cert.pem": string(s.ca.RootPEM()),
 		"var/run/secrets/tokens/istio-token":  s.ca.NewToken(account.Principal()),
-		"etc/istio/pod/labels":                fmt.Sprintf("gateway.istio.io/managed=\"istio.io-mesh-controller\"\ngateway.networking.k8s.io/gateway-name=%q\n", w.Name),
+		"etc/istio/pod/labels": fmt.Sprintf(
+			"gateway.istio.io/managed=\"istio.io-mesh-controller\"\ngateway.networking.k8s.io/gateway-name=%q\n",
+			w.Name),
 	} {
 		file = filepath.Join(s.dir, file)
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
@@ -236,11 +241,17 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 		}
 	}
 	b, err := bootstrap.Load(bootstrap.Options{
-		Args: []string{"proxy", "waypoint", "--domain", w.Namespace + ".svc." + manifests.TrustDomain, "--serviceCluster", w.Name + "." + w.Namespace},
+		Args: []string{
+			"proxy", "waypoint", "--domain", w.Namespace + ".svc." + manifests.TrustDomain, "--serviceCluster",
+			w.Name + "." + w.Namespace,
+		},
 		Env: []string{
-			"POD_NAME=" + w.Name + "-demo", "POD_NAMESPACE=" + w.Namespace, "INSTANCE_IP=" + s.podIP.String(), "SERVICE_ACCOUNT=" + w.Name,
-			"TRUST_DOMAIN=" + manifests.TrustDomain, "CA_ADDR=" + s.controlPlane.Addr(), "ISTIO_META_CLUSTER_ID=Kubernetes", "ECC_SIGNATURE_ALGORITHM=ECDSA",
-			fmt.Sprintf("PROXY_CONFIG={\"discoveryAddress\":%q,\"terminationDrainDuration\":\"0.1s\"}", s.controlPlane.Addr()),
+			"POD_NAME=" + w.Name + "-demo", "POD_NAMESPACE=" + w.Namespace, "INSTANCE_IP=" + s.podIP.String(),
+			"SERVICE_ACCOUNT=" + w.Name,
+			"TRUST_DOMAIN=" + manifests.TrustDomain, "CA_ADDR=" + s.controlPlane.Addr(),
+			"ISTIO_META_CLUSTER_ID=Kubernetes", "ECC_SIGNATURE_ALGORITHM=ECDSA",
+			fmt.Sprintf("PROXY_CONFIG={\"discoveryAddress\":%q,\"terminationDrainDuration\":\"0.1s\"}",
+				s.controlPlane.Addr()),
 		},
 		RootDir: s.dir, Version: s.opts.Version, Interfaces: func() ([]net.Addr, error) { return nil, nil },
 	})
@@ -258,10 +269,12 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 		Node: b.Node, IdentitySource: source, Secrets: store, Logger: s.log,
 		XDS: xdsclient.Config{
 			Target: b.Discovery.Address, ServerName: controlplane.ServerName,
-			RootCAs: func() (*x509.CertPool, error) { return s.ca.Pool(), nil }, Token: func() (string, error) { return token, nil },
+			RootCAs: func() (*x509.CertPool, error) { return s.ca.Pool(), nil },
+			Token:   func() (string, error) { return token, nil },
 		},
 		Listen: s.network.Listen(s.podIP), Dialer: s.network,
-		Drain: waypoint.DrainOptions{GracePeriod: b.Drain.Termination}, Compressors: brotli.Libraries(), Extensions: s.opts.Extensions,
+		Drain: waypoint.DrainOptions{GracePeriod: b.Drain.Termination}, Compressors: brotli.Libraries(),
+		Extensions: s.opts.Extensions,
 	})
 	if err != nil {
 		return err
@@ -282,8 +295,9 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 func (s *environment) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap.Bootstrap, quit func()) error {
 	addr := func(port int) string { return s.pickPort(fmt.Sprintf("127.0.0.1:%d", port)) }
 	s.admin = admin.New(s.opts.Admin(s.server, b.Reports, &s.logLevel, quit), admin.Options{
-		AdminAddr: addr(b.Ports.Admin), StatusAddr: addr(b.Ports.Status), HealthAddr: addr(b.Ports.Health), PrometheusAddr: addr(b.Ports.Prometheus),
-		Logger: s.log,
+		AdminAddr: addr(b.Ports.Admin), StatusAddr: addr(b.Ports.Status), HealthAddr: addr(b.Ports.Health),
+		PrometheusAddr: addr(b.Ports.Prometheus),
+		Logger:         s.log,
 	})
 	if err := s.admin.Listen(); err != nil {
 		return err

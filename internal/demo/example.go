@@ -66,7 +66,8 @@ func (a *exampleFinder) find(clientPod *manifests.Pod, allowed bool) *exampleReq
 	}
 	path := a.routedPath()
 	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
-	if found, err := witness.Generate(a.mesh.Policies, witness.Options{Target: policyTarget(a.mesh, a.service), Defaults: tries[0], Limit: maxExampleCandidates}); err == nil {
+	if found, err := witness.Generate(a.mesh.Policies, witness.Options{Target: policyTarget(a.mesh, a.service),
+		Defaults: tries[0], Limit: maxExampleCandidates}); err == nil {
 		tries = append(tries, found.Queries...)
 	}
 	defaultPod, _ := findClientPod(a.mesh, "")
@@ -75,7 +76,8 @@ func (a *exampleFinder) find(clientPod *manifests.Pod, allowed bool) *exampleReq
 			continue
 		}
 		q.Source, q.SourceIP, q.RemoteIP = clientPod.Account.Principal(), clientPod.IP, clientPod.IP
-		q.Scheme, q.Host, q.Port, q.DestinationIP = "http", fmt.Sprintf("%s:%d", a.service.Name, a.port), a.port, a.service.VIP
+		q.Scheme, q.Host, q.Port, q.DestinationIP = "http", fmt.Sprintf("%s:%d", a.service.Name, a.port),
+			a.port, a.service.VIP
 		r, err := q.Request(pathnorm.Base)
 		if err != nil {
 			continue
@@ -93,8 +95,10 @@ func (a *exampleFinder) find(clientPod *manifests.Pod, allowed bool) *exampleReq
 
 // typeable tells whether somebody would type a request, and whether curl sends it as it is.
 func isCurlFriendly(q *query.Query, hasJWTRules bool) bool {
-	plain := q.Path != "" && !strings.ContainsAny(q.Path, "%\\#") && !strings.Contains(q.Path, "//") && !strings.Contains(q.Path, "/.")
-	return plain && q.Method != "" && strings.ToUpper(q.Method) == q.Method && q.Method != http.MethodHead && q.Method != http.MethodConnect &&
+	plain := q.Path != "" && !strings.ContainsAny(q.Path, "%\\#") && !strings.Contains(q.Path, "//") &&
+		!strings.Contains(q.Path, "/.")
+	return plain && q.Method != "" && strings.ToUpper(q.Method) == q.Method && q.Method != http.MethodHead &&
+		q.Method != http.MethodConnect &&
 		q.Metadata == nil && q.ServerName == "" && (q.Claims == nil || hasJWTRules)
 }
 
@@ -110,7 +114,8 @@ func (a *exampleFinder) routedPath() string {
 					return "/hello"
 				}
 				for _, m := range rule.Matches {
-					if m.Path != nil && m.Path.Type != "RegularExpression" && len(m.Headers)+len(m.Query) == 0 && m.Method == "" && rule.Fault == nil {
+					if m.Path != nil && m.Path.Type != "RegularExpression" && len(m.Headers)+len(m.Query) == 0 &&
+						m.Method == "" && rule.Fault == nil {
 						return m.Path.Value
 					}
 				}

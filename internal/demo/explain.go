@@ -87,7 +87,8 @@ func shortRuleName(key string) string {
 // request is the exchange in authz's terms.
 func (x *requestRecord) authzRequest() (*authz.Request, error) {
 	q := query.Query{
-		Source: x.client.Account.Principal(), Method: x.method, Scheme: "http", Host: x.host, Path: x.uri, Claims: x.claims, Port: x.port,
+		Source: x.client.Account.Principal(), Method: x.method, Scheme: "http", Host: x.host, Path: x.uri,
+		Claims: x.claims, Port: x.port,
 		DestinationIP: x.service.VIP, SourceIP: x.client.IP, RemoteIP: x.client.IP,
 	}
 	for name, values := range x.header {

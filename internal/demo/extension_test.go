@@ -59,7 +59,8 @@ func TestRateLimitGuide(t *testing.T) {
 	example, _, _ = strings.Cut(example, "```")
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"limits.yaml": example})
 	checkout := func(user string) (status int, retryAfter string) {
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+s.frontend.addr()+"/checkout", http.NoBody)
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
+			"http://"+s.frontend.addr()+"/checkout", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -38,7 +38,8 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 			topOnly, generatedTopOnly := manifests.Complete(top, defaults)
 			if _, other := manifests.Load(topOnly); other == nil {
 				files, generated = topOnly, generatedTopOnly
-				notes = append(notes, fmt.Sprintf("ignoring subdirectories because including them causes an error:\n%v", err))
+				notes = append(notes,
+					fmt.Sprintf("ignoring subdirectories because including them causes an error:\n%v", err))
 			}
 		}
 	}

@@ -14,7 +14,9 @@ import (
 )
 
 // ask sends a request through a demo that runs on manifests of a user's.
-func sendRequest(t *testing.T, s *environment, method, path string, header map[string]string) (status int, body string) {
+func sendRequest(
+	t *testing.T, s *environment, method, path string, header map[string]string,
+) (status int, body string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+s.frontend.addr()+path, http.NoBody)
 	if err != nil {
@@ -105,7 +107,9 @@ spec:
   targetRefs: [{kind: Service, group: "", name: helloworld}]
   rules: [{when: [{key: "request.auth.claims[role]", values: [admin]}]}]
 `})
-	for claims, want := range map[string]int{`{"role":"admin"}`: 200, `{"role":"guest"}`: 403, `{"role":"admin","aud":"other"}`: 403, "": 403} {
+	for claims, want := range map[string]int{
+		`{"role":"admin"}`: 200, `{"role":"guest"}`: 403, `{"role":"admin","aud":"other"}`: 403, "": 403,
+	} {
 		header := map[string]string{"x-demo-to": "helloworld"}
 		if claims != "" {
 			header["x-demo-claims"] = claims
@@ -117,7 +121,9 @@ spec:
 }
 
 func TestUserBackend(t *testing.T) {
-	mine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "mine") }))
+	mine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, "mine")
+	}))
 	defer mine.Close()
 	o := testOptions(&bytes.Buffer{})
 	o.Backends = map[string]string{"helloworld": strings.TrimPrefix(mine.URL, "http://")}
@@ -127,7 +133,8 @@ kind: Service
 metadata: {name: wrong}
 spec: {selector: {app: helloworld}, ports: [{name: http, port: 80, targetPort: 81}]}
 `})
-	if status, body := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": "helloworld"}); status != 200 || body != "mine" {
+	if status, body := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": "helloworld"}); status != 200 ||
+		body != "mine" {
 		t.Errorf("%d %s", status, body)
 	}
 	if status, body := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": "wrong"}); status != 503 {
@@ -151,7 +158,8 @@ func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "old", "mesh.yaml"), bytes.ReplaceAll(text, []byte("5000"), []byte("80")), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "old", "mesh.yaml"), bytes.ReplaceAll(text, []byte("5000"), []byte("80")),
+		0o600); err != nil {
 		t.Fatal(err)
 	}
 	files, notes, err := readManifests(Options{Paths: []string{dir}})
@@ -186,11 +194,14 @@ spec:
 		status       int
 		want         string
 	}{
-		{"/hello", "", 200, "version: v1"}, {"/hello", "yes", 200, "version: v2"}, {"/api/x", "", 200, "GET /v2/x"}, {"/said", "", 200, "said"},
+		{"/hello", "", 200, "version: v1"}, {"/hello", "yes", 200, "version: v2"}, {"/api/x", "", 200, "GET /v2/x"},
+		{"/said", "", 200, "said"},
 		{"/broken/x", "", 418, "fault filter abort"}, {"/old", "", 301, ""},
 	} {
 		for range 3 { // not by luck
-			if status, body := sendRequest(t, s, "GET", c.path, map[string]string{"x-demo-to": "helloworld", "x-canary": c.canary}); status != c.status || !strings.Contains(body, c.want) {
+			if status, body := sendRequest(t, s, "GET", c.path,
+				map[string]string{"x-demo-to": "helloworld", "x-canary": c.canary}); status != c.status ||
+				!strings.Contains(body, c.want) {
 				t.Errorf("%s, canary %q: %d %s; want %d %s", c.path, c.canary, status, body, c.status, c.want)
 			}
 		}
@@ -212,7 +223,8 @@ spec:
   targetRefs: [{kind: Service, group: "", name: secure}]
   rules: [{from: [{source: {principals: [cluster.local/ns/default/sa/admin]}}]}]
 `})
-	if status, body := sendRequest(t, s, "GET", "/hello", map[string]string{"x-demo-as": "admin"}); status != 200 || !strings.Contains(body, "Hello version") {
+	if status, body := sendRequest(t, s, "GET", "/hello", map[string]string{"x-demo-as": "admin"}); status != 200 ||
+		!strings.Contains(body, "Hello version") {
 		t.Errorf("%d %s", status, body)
 	}
 	if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 502 { // there is no connection, and so no answer

@@ -107,7 +107,8 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.Header.Set("X-Request-Id", newRequestID())
 	}
 	x := &requestRecord{
-		start: time.Now(), client: clientPod, service: service, port: port, method: r.Method, uri: r.URL.RequestURI(), header: r.Header.Clone(),
+		start: time.Now(), client: clientPod, service: service, port: port, method: r.Method, uri: r.URL.RequestURI(),
+		header:    r.Header.Clone(),
 		requestID: r.Header.Get("X-Request-Id"), claims: claims, host: fmt.Sprintf("%s:%d", service.Name, port),
 	}
 	if h := meshHost(r.Host); h != "" {
@@ -152,7 +153,9 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 			Protocols:          protocols,
 			DisableCompression: true, // what comes is what the pod sent
 			IdleConnTimeout:    time.Minute,
-			TLSClientConfig:    &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the demo's own program, or the user's
+			TLSClientConfig: &tls.Config{
+				InsecureSkipVerify: true,
+			}, //nolint:gosec // the demo's own program, or the user's
 			DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 				return s.client.Tunnel(ctx, clientPod, netip.AddrPortFrom(s.podIP, 15008), waypoint, address)
 			},
@@ -201,7 +204,8 @@ func findClientPod(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 	}
 	a := manifests.Account{Namespace: cmp.Or(ns, "default"), Name: account}
 	if !a.IsValid() {
-		return nil, fmt.Errorf("%s: invalid service account %q; expected NAME or NAMESPACE/NAME in lowercase", clientHeader, name)
+		return nil, fmt.Errorf("%s: invalid service account %q; expected NAME or NAMESPACE/NAME in lowercase",
+			clientHeader, name)
 	}
 	return manifests.NewClient(a), nil
 }
@@ -235,14 +239,16 @@ func findDestination(m *manifests.Mesh, to string) (*manifests.Service, uint16, 
 	}
 	i := slices.IndexFunc(m.Services, func(s *manifests.Service) bool {
 		fqdn := s.Host()
-		return name == "" || name == s.Name || name == fqdn || strings.HasPrefix(name, s.Name+"."+s.Namespace) && strings.HasPrefix(fqdn+".", name+".")
+		return name == "" || name == s.Name || name == fqdn ||
+			strings.HasPrefix(name, s.Name+"."+s.Namespace) && strings.HasPrefix(fqdn+".", name+".")
 	})
 	if i < 0 {
 		var names []string
 		for _, s := range m.Services {
 			names = append(names, s.Name+"."+s.Namespace)
 		}
-		return nil, 0, fmt.Errorf("%s: no service %q uses the waypoint; available services: %v", serviceHeader, to, names)
+		return nil, 0,
+			fmt.Errorf("%s: no service %q uses the waypoint; available services: %v", serviceHeader, to, names)
 	}
 	s := m.Services[i]
 	if port == 0 && len(s.Ports) > 0 {
@@ -259,7 +265,8 @@ func defaultServiceName(m *manifests.Mesh) string {
 	}
 	for _, p := range m.Policies {
 		for _, ref := range p.Spec.GetTargetRefs() {
-			if s := m.Service(cmp.Or(ref.GetNamespace(), p.Namespace), ref.GetName()); ref.GetKind() == "Service" && slices.Contains(all, s) {
+			if s := m.Service(cmp.Or(ref.GetNamespace(), p.Namespace), ref.GetName()); ref.GetKind() == "Service" &&
+				slices.Contains(all, s) {
 				return s.Name + "." + s.Namespace
 			}
 		}

@@ -30,7 +30,8 @@ func newJWTIssuer() (*jwtIssuer, error) {
 	if err != nil {
 		return nil, err
 	}
-	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: private}, (&jose.SignerOptions{}).WithType("JWT"))
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: private},
+		(&jose.SignerOptions{}).WithType("JWT"))
 	return &jwtIssuer{signer, string(jwks)}, err
 }
 

@@ -47,7 +47,8 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 		return err
 	}
 	defer s.Close()
-	fmt.Fprintf(o.Out, "started the control plane, CA, waypoint, client and destination in %s\n\n", time.Since(began).Round(time.Millisecond))
+	fmt.Fprintf(o.Out, "started the control plane, CA, waypoint, client and destination in %s\n\n",
+		time.Since(began).Round(time.Millisecond))
 	var results []*probeResult
 	byID := map[string]*probeResult{}
 	seen := s.requestLog.watch()
@@ -214,7 +215,8 @@ func printTable(out io.Writer, results []*probeResult) {
 		if r.method == http.MethodHead {
 			want = "" // HEAD has no body
 		}
-		fmt.Fprintf(w, "  %s\t%s\t%d %s\t%d %s\t%s\t%s\n", name, clientName, r.wantStatus, shortBody(want), r.status, shortBody(r.body), r.details, outcome)
+		fmt.Fprintf(w, "  %s\t%s\t%d %s\t%d %s\t%s\t%s\n", name, clientName, r.wantStatus, shortBody(want), r.status,
+			shortBody(r.body), r.details, outcome)
 	}
 	_ = w.Flush() // a table that cannot be printed is not the demo's failure
 }

@@ -64,7 +64,8 @@ func newRequestLog(path string) (*requestLog, error) {
 		return nil, err
 	}
 	l := &requestLog{file: f, quit: make(chan struct{}), done: make(chan struct{}),
-		pendingRequests: map[string]*requestRecord{}, pendingEntries: map[string]accessLogEntry{}, watchers: map[chan *requestRecord]bool{}}
+		pendingRequests: map[string]*requestRecord{}, pendingEntries: map[string]accessLogEntry{},
+		watchers: map[chan *requestRecord]bool{}}
 	go l.tailAccessLog()
 	return l, nil
 }
@@ -166,7 +167,8 @@ func (l *requestLog) watch() chan *requestRecord {
 // text is the line for an exchange, with the reasons below it.
 func (x *requestRecord) format(explanation string) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s  %s  %s %s:%d%s  ", x.start.Format("15:04:05"), x.client.Account.Name, x.method, x.service.Name, x.port, x.uri)
+	fmt.Fprintf(&b, "%s  %s  %s %s:%d%s  ", x.start.Format("15:04:05"), x.client.Account.Name, x.method,
+		x.service.Name, x.port, x.uri)
 	switch {
 	case x.err != nil:
 		fmt.Fprintf(&b, "→ failed: %v", x.err)

@@ -54,12 +54,14 @@ func (s *environment) reload(ctx context.Context) {
 		err = s.applyManifests(ctx, files)
 	}
 	if err != nil {
-		fmt.Fprintf(s.opts.Out, "failed to reload the manifests; the previous configuration stays in effect:\n%v\n", err)
+		fmt.Fprintf(s.opts.Out,
+			"failed to reload the manifests; the previous configuration stays in effect:\n%v\n", err)
 		return
 	}
 	m := s.mesh.Load()
 	s.printNotes(notes)
-	fmt.Fprintf(s.opts.Out, "applied manifests: %d services, %d policies, %d routes\n", len(m.Services), len(m.Policies), len(m.Routes))
+	fmt.Fprintf(s.opts.Out, "applied manifests: %d services, %d policies, %d routes\n", len(m.Services),
+		len(m.Policies), len(m.Routes))
 }
 
 // This prints notes, followed by the warnings about the current manifests.

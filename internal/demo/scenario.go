@@ -28,15 +28,22 @@ const (
 )
 
 func versionProbe(version string) probe {
-	return probe{method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: " + version, loadBalanced: true, wantDetails: viaUpstreamDetails}
+	return probe{
+		method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: " + version, loadBalanced: true,
+		wantDetails: viaUpstreamDetails,
+	}
 }
 
 func deniedProbe(method string) probe {
-	return probe{method: method, path: "/hello", wantStatus: 403, wantBody: deniedBody, wantDetails: noAllowMatchDetails}
+	return probe{
+		method: method, path: "/hello", wantStatus: 403, wantBody: deniedBody, wantDetails: noAllowMatchDetails,
+	}
 }
 
 func allowedProbe(method string) probe {
-	return probe{method: method, path: "/hello", wantStatus: 200, wantBody: "Hello version: v", wantDetails: viaUpstreamDetails}
+	return probe{
+		method: method, path: "/hello", wantStatus: 200, wantBody: "Hello version: v", wantDetails: viaUpstreamDetails,
+	}
 }
 
 func withClient(account string, p probe) probe {
@@ -46,32 +53,60 @@ func withClient(account string, p probe) probe {
 
 var scenario = []scenarioStep{
 	{title: "allow GET from all clients (policy.yaml)", probes: []probe{
-		versionProbe("v1"), versionProbe("v2"), deniedProbe("POST"), deniedProbe("PUT"), deniedProbe("DELETE"), deniedProbe("PATCH"), deniedProbe("HEAD"),
+		versionProbe("v1"), versionProbe("v2"), deniedProbe("POST"), deniedProbe("PUT"), deniedProbe("DELETE"),
+		deniedProbe("PATCH"), deniedProbe("HEAD"),
 	}},
 	{title: "no policy", omittedFile: "policy.yaml", probes: []probe{
-		versionProbe("v1"), versionProbe("v2"), allowedProbe("POST"), allowedProbe("PUT"), allowedProbe("DELETE"), allowedProbe("HEAD"),
+		versionProbe("v1"), versionProbe("v2"), allowedProbe("POST"), allowedProbe("PUT"), allowedProbe("DELETE"),
+		allowedProbe("HEAD"),
 	}},
-	{title: "also allow POST from admin (admin-may-post.yaml)", extraFiles: []string{"admin-may-post.yaml"}, probes: []probe{
-		versionProbe("v1"), deniedProbe("POST"), withClient("admin", allowedProbe("POST")), withClient("admin", deniedProbe("DELETE")), withClient("admin", allowedProbe("GET")),
-	}},
-	{title: "deny /internal except for admin (deny-internal.yaml)", extraFiles: []string{"deny-internal.yaml"}, probes: []probe{
-		versionProbe("v1"),
-		{method: "GET", path: "/internal/x", wantStatus: 403, wantBody: deniedBody,
-			wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
-		{method: "GET", path: "/a/../internal/x", wantStatus: 403, wantBody: deniedBody,
-			wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
-		{method: "GET", path: "/internal/x", client: "admin", wantStatus: 200, wantBody: "GET /internal/x", wantDetails: viaUpstreamDetails},
-	}},
-	{title: "route by header and path (route-by-header.yaml)", extraFiles: []string{"route-by-header.yaml"}, probes: []probe{
-		{method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: v1", wantDetails: viaUpstreamDetails},
-		{method: "GET", path: "/hello", header: map[string]string{"x-version": "v2"}, wantStatus: 200, wantBody: "Hello version: v2", wantDetails: viaUpstreamDetails},
-		{method: "GET", path: "/hello", header: map[string]string{"x-version": "v3"}, wantStatus: 200, wantBody: "Hello version: v1", wantDetails: viaUpstreamDetails},
-		{method: "GET", path: "/api/users", wantStatus: 200, wantBody: "GET /users", wantDetails: viaUpstreamDetails},
-		{method: "GET", path: "/old/page", wantStatus: 301, wantBody: "/hello", wantDetails: "direct_response"},
-		{method: "POST", path: "/old/page", wantStatus: 403, wantBody: deniedBody, wantDetails: noAllowMatchDetails},
-	}},
-	{title: "deny clients outside the pod IP range (deny-strangers.yaml)", extraFiles: []string{"deny-strangers.yaml"}, probes: []probe{
-		allowedProbe("GET"), deniedProbe("POST"),
-	}},
-	{title: "back to the first policy (policy.yaml)", probes: []probe{versionProbe("v1"), versionProbe("v2"), deniedProbe("POST")}},
+	{title: "also allow POST from admin (admin-may-post.yaml)", extraFiles: []string{"admin-may-post.yaml"},
+		probes: []probe{
+			versionProbe("v1"), deniedProbe("POST"), withClient("admin", allowedProbe("POST")),
+			withClient("admin", deniedProbe("DELETE")), withClient("admin", allowedProbe("GET")),
+		}},
+	{title: "deny /internal except for admin (deny-internal.yaml)", extraFiles: []string{"deny-internal.yaml"},
+		probes: []probe{
+			versionProbe("v1"),
+			{method: "GET", path: "/internal/x", wantStatus: 403, wantBody: deniedBody,
+				wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
+			{method: "GET", path: "/a/../internal/x", wantStatus: 403, wantBody: deniedBody,
+				wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
+			{
+				method: "GET", path: "/internal/x", client: "admin", wantStatus: 200, wantBody: "GET /internal/x",
+				wantDetails: viaUpstreamDetails,
+			},
+		}},
+	{title: "route by header and path (route-by-header.yaml)", extraFiles: []string{"route-by-header.yaml"},
+		probes: []probe{
+			{
+				method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: v1",
+				wantDetails: viaUpstreamDetails,
+			},
+			{
+				method: "GET", path: "/hello", header: map[string]string{"x-version": "v2"}, wantStatus: 200,
+				wantBody: "Hello version: v2", wantDetails: viaUpstreamDetails,
+			},
+			{
+				method: "GET", path: "/hello", header: map[string]string{"x-version": "v3"}, wantStatus: 200,
+				wantBody: "Hello version: v1", wantDetails: viaUpstreamDetails,
+			},
+			{
+				method: "GET", path: "/api/users", wantStatus: 200, wantBody: "GET /users",
+				wantDetails: viaUpstreamDetails,
+			},
+			{method: "GET", path: "/old/page", wantStatus: 301, wantBody: "/hello", wantDetails: "direct_response"},
+			{
+				method: "POST", path: "/old/page", wantStatus: 403, wantBody: deniedBody,
+				wantDetails: noAllowMatchDetails,
+			},
+		}},
+	{title: "deny clients outside the pod IP range (deny-strangers.yaml)", extraFiles: []string{"deny-strangers.yaml"},
+		probes: []probe{
+			allowedProbe("GET"), deniedProbe("POST"),
+		}},
+	{
+		title:  "back to the first policy (policy.yaml)",
+		probes: []probe{versionProbe("v1"), versionProbe("v2"), deniedProbe("POST")},
+	},
 }

@@ -29,7 +29,8 @@ spec:
 // TestZtunnelEnforcesSelectorPolicies verifies that a selector policy sees the
 // waypoint's identity, and that a change also applies to open tunnels.
 func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": selectorPolicy("waypoint")})
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}),
+		map[string]string{"policy.yaml": selectorPolicy("waypoint")})
 	for range 10 { // opens tunnels to both pods
 		if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 200 {
 			t.Fatalf("with the waypoint allowed: %d %s", status, body)
@@ -47,7 +48,8 @@ func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
 			t.Fatalf("with only the client allowed: %d %s", status, body)
 		}
 	}
-	if warnings := strings.Join(s.mesh.Load().Warnings, "\n"); !strings.Contains(warnings, "must allow the principal cluster.local/ns/default/sa/waypoint") {
+	if warnings := strings.Join(s.mesh.Load().Warnings,
+		"\n"); !strings.Contains(warnings, "must allow the principal cluster.local/ns/default/sa/waypoint") {
 		t.Errorf("warnings = %q", warnings)
 	}
 }
@@ -61,7 +63,9 @@ spec:
   targetRefs: [{kind: Service, group: "", name: helloworld}]
   rules: [{from: [{source: {principals: ["cluster.local/ns/web/*"]}}]}]
 `})
-	for account, want := range map[string]int{"web/front": 200, "web/other": 200, "shop/front": 403, "front": 403, "web/../x": 400, "Web/x": 400} {
+	for account, want := range map[string]int{
+		"web/front": 200, "web/other": 200, "shop/front": 403, "front": 403, "web/../x": 400, "Web/x": 400,
+	} {
 		if got, body := sendRequest(t, s, "GET", "/hello", map[string]string{"x-demo-as": account}); got != want {
 			t.Errorf("as %s: %d %s, want %d", account, got, body, want)
 		}
@@ -129,8 +133,11 @@ spec:
     loadBalancer: %s
 `
 	// changes counts how often consecutive requests reach different pods.
-	for balancer, want := range map[string]int{"{simple: ROUND_ROBIN}": 19, "{consistentHash: {httpHeaderName: x-user}}": 0} {
-		s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"rule.yaml": fmt.Sprintf(rule, balancer)})
+	for balancer, want := range map[string]int{
+		"{simple: ROUND_ROBIN}": 19, "{consistentHash: {httpHeaderName: x-user}}": 0,
+	} {
+		s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}),
+			map[string]string{"rule.yaml": fmt.Sprintf(rule, balancer)})
 		changes, previous := -1, ""
 		for range 20 {
 			if _, body := sendRequest(t, s, "GET", "/hello", map[string]string{"x-user": "a"}); body != previous {

@@ -86,9 +86,18 @@ func TestBannerExamplesForClusterManifests(t *testing.T) {
 		files map[string]string
 		want  []string // lines of the greeting
 	}{
-		"the demo's own":                     {nil, []string{"allowed +curl http", "denied +curl -X POST http", "as another service account +curl -H 'x-demo-as: default/admin'"}},
-		"docs/getting-started/kubernetes.md": {started, []string{"service +cart.shop", "allowed +curl http", "denied +curl -X POST"}},
-		"its Service alone":                  {map[string]string{"shop.yaml": started["shop.yaml"]}, []string{"service +cart.shop"}},
+		"the demo's own": {
+			nil, []string{
+				"allowed +curl http", "denied +curl -X POST http",
+				"as another service account +curl -H 'x-demo-as: default/admin'",
+			},
+		},
+		"docs/getting-started/kubernetes.md": {
+			started, []string{"service +cart.shop", "allowed +curl http", "denied +curl -X POST"},
+		},
+		"its Service alone": {
+			map[string]string{"shop.yaml": started["shop.yaml"]}, []string{"service +cart.shop"},
+		},
 		"a policy for a Gateway by its name": {map[string]string{"gateway.yaml": `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
@@ -123,7 +132,8 @@ spec:
 				}
 			}
 			requests := 0
-			for _, m := range regexp.MustCompile(`(?m)^ {11}(\w.*?) +curl (.*)$`).FindAllStringSubmatch(out.String(), -1) {
+			for _, m := range regexp.MustCompile(`(?m)^ {11}(\w.*?) +curl (.*)$`).FindAllStringSubmatch(out.String(),
+				-1) {
 				requests++
 				want := http.StatusOK
 				if m[1] == "denied" {
@@ -164,7 +174,12 @@ func parseCurlArgs(line, address string) (method, path string, header map[string
 
 // Of the user's Services, and not the demo's, is the one that is asked when none is named.
 func TestDefaultDestinationPrefersUserService(t *testing.T) {
-	files, _ := manifests.Complete([]manifests.File{{Name: "own.yaml", Data: []byte("apiVersion: v1\nkind: Service\nmetadata: {name: zoo, namespace: zoo}\nspec: {ports: [{port: 80}]}\n")}}, mustDefaultManifests(t))
+	files, _ := manifests.Complete([]manifests.File{
+		{
+			Name: "own.yaml", Data: []byte(
+				"apiVersion: v1\nkind: Service\nmetadata: {name: zoo, namespace: zoo}\nspec: {ports: [{port: 80}]}\n"),
+		},
+	}, mustDefaultManifests(t))
 	mesh, err := manifests.Load(files)
 	if err != nil {
 		t.Fatal(err)

@@ -55,7 +55,8 @@ func trafficPlan(m *manifests.Mesh) []generatedCall {
 // startTraffic generates requests until ctx is done or stop is called. The
 // requests are not printed.
 func (s *environment) startTraffic(ctx context.Context) (stop func()) {
-	fmt.Fprintf(s.opts.Out, "sending %d generated requests per second; open the UI to see them\n", time.Second/trafficInterval)
+	fmt.Fprintf(s.opts.Out, "sending %d generated requests per second; open the UI to see them\n",
+		time.Second/trafficInterval)
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {

@@ -14,11 +14,15 @@ import (
 
 // Connect makes an HBONE connection of a TCP connection to a waypoint, with the certificate of the client whose tunnels it will carry. The waypoint has to prove an
 // identity, such as spiffe://cluster.local/ns/shop/sa/waypoint, or ns/shop/sa/waypoint in any trust domain; "" is whoever has a certificate of these roots.
-func Connect(ctx context.Context, raw net.Conn, client tls.Certificate, roots *x509.CertPool, identity string) (*h2.Conn, error) {
+func Connect(
+	ctx context.Context, raw net.Conn, client tls.Certificate, roots *x509.CertPool, identity string,
+) (*h2.Conn, error) {
 	t := tls.Client(raw, &tls.Config{
 		Certificates: []tls.Certificate{client}, NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13,
 		// A peer of a mesh is known by its SPIFFE identity and has no host name.
-		InsecureSkipVerify: true, VerifyConnection: func(s tls.ConnectionState) error { return verifyWaypointCert(&s, roots, identity) }, //nolint:gosec // see above
+		InsecureSkipVerify: true, VerifyConnection: func(s tls.ConnectionState) error {
+			return verifyWaypointCert(&s, roots, identity)
+		}, //nolint:gosec // see above
 	})
 	if err := t.HandshakeContext(ctx); err != nil {
 		_ = raw.Close() // the handshake's error is the one to tell
@@ -37,7 +41,9 @@ func verifyWaypointCert(s *tls.ConnectionState, roots *x509.CertPool, identity s
 	for _, c := range s.PeerCertificates[1:] {
 		intermediates.AddCert(c)
 	}
-	_, err := leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
+	_, err := leaf.Verify(x509.VerifyOptions{
+		Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	})
 	if err != nil {
 		return err
 	}

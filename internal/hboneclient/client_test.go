@@ -29,7 +29,8 @@ func TestVerifyWaypointCert(t *testing.T) {
 	s := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}
 	for identity, good := range map[string]bool{
 		"": true, "spiffe://cluster.local/ns/shop/sa/waypoint": true, "ns/shop/sa/waypoint": true,
-		"spiffe://other.example/ns/shop/sa/waypoint": false, "ns/shop/sa/other": false, "sa/waypoint": false, "waypoint": false,
+		"spiffe://other.example/ns/shop/sa/waypoint": false, "ns/shop/sa/other": false, "sa/waypoint": false,
+		"waypoint": false,
 	} {
 		if err := verifyWaypointCert(s, mesh.Pool(), identity); (err == nil) != good {
 			t.Errorf("%q: %v", identity, err)

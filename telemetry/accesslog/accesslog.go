@@ -89,7 +89,8 @@ func compileSink(l *accesslogv3.AccessLog, out Outputs, o format.Options, report
 	config := l.GetTypedConfig()
 	isType := func(m proto.Message) bool { return config.MessageIs(m) }
 	file, stdout, stderr := &filev3.FileAccessLog{}, &streamv3.StdoutAccessLog{}, &streamv3.StderrAccessLog{}
-	http, tcp, otel := &grpcv3.HttpGrpcAccessLogConfig{}, &grpcv3.TcpGrpcAccessLogConfig{}, &otelv3.OpenTelemetryAccessLogConfig{}
+	http, tcp, otel := &grpcv3.HttpGrpcAccessLogConfig{}, &grpcv3.TcpGrpcAccessLogConfig{},
+		&otelv3.OpenTelemetryAccessLogConfig{}
 	switch {
 	case isType(file):
 		return unmarshalAndCompile(config, file, func() (sink, error) {
@@ -107,13 +108,18 @@ func compileSink(l *accesslogv3.AccessLog, out Outputs, o format.Options, report
 			return out.newLineSink("/dev/stderr", line, err)
 		})
 	case isType(http):
-		return unmarshalAndCompile(config, http, func() (sink, error) { return out.Services.compileALSSink(http, false, o, report) })
+		return unmarshalAndCompile(config, http, func() (sink, error) {
+			return out.Services.compileALSSink(http, false, o, report)
+		})
 	case isType(tcp):
 		return unmarshalAndCompile(config, tcp, func() (sink, error) {
-			return out.Services.compileALSSink(&grpcv3.HttpGrpcAccessLogConfig{CommonConfig: tcp.GetCommonConfig()}, true, o, report)
+			return out.Services.compileALSSink(&grpcv3.HttpGrpcAccessLogConfig{CommonConfig: tcp.GetCommonConfig()},
+				true, o, report)
 		})
 	case isType(otel):
-		return unmarshalAndCompile(config, otel, func() (sink, error) { return out.Services.compileOTLPSink(otel, o, report) })
+		return unmarshalAndCompile(config, otel, func() (sink, error) {
+			return out.Services.compileOTLPSink(otel, o, report)
+		})
 	}
 	return nil, nil
 }
@@ -160,7 +166,9 @@ func compileFileFormat(c *filev3.FileAccessLog, o format.Options) (format.Line, 
 	var json *structpb.Struct
 	switch c.GetAccessLogFormat().(type) {
 	case *filev3.FileAccessLog_Format:
-		return compileLogFormat(&corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormat{TextFormat: c.GetFormat()}}, o) //nolint:staticcheck // deprecated, still legal
+		return compileLogFormat(&corev3.SubstitutionFormatString{
+			Format: &corev3.SubstitutionFormatString_TextFormat{TextFormat: c.GetFormat()},
+		}, o) //nolint:staticcheck // deprecated, still legal
 	case *filev3.FileAccessLog_JsonFormat:
 		json = c.GetJsonFormat() //nolint:staticcheck // deprecated, still legal
 	case *filev3.FileAccessLog_TypedJsonFormat:
@@ -168,7 +176,9 @@ func compileFileFormat(c *filev3.FileAccessLog, o format.Options) (format.Line, 
 	default:
 		return compileLogFormat(c.GetLogFormat(), o)
 	}
-	return compileLogFormat(&corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_JsonFormat{JsonFormat: json}}, o)
+	return compileLogFormat(&corev3.SubstitutionFormatString{
+		Format: &corev3.SubstitutionFormatString_JsonFormat{JsonFormat: json},
+	}, o)
 }
 
 func compileLogFormat(f *corev3.SubstitutionFormatString, o format.Options) (format.Line, error) {

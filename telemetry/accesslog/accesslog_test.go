@@ -32,8 +32,10 @@ func parseAccessLog(t *testing.T, src string) *accesslogv3.AccessLog {
 }
 
 func fileLoggerJSON(path, fields string) string {
-	return `{"name":"envoy.access_loggers.file",` + fields + `"typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
-	"path":"` + path + `","log_format":{"text_format_source":{"inline_string":"%RESPONSE_CODE% %REQ(:PATH)% %RESPONSE_FLAGS%\n"}}}}`
+	return `{"name":"envoy.access_loggers.file",` + fields +
+		`"typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
+	"path":"` + path +
+		`","log_format":{"text_format_source":{"inline_string":"%RESPONSE_CODE% %REQ(:PATH)% %RESPONSE_FLAGS%\n"}}}}`
 }
 
 type syncBuffer struct {
@@ -56,7 +58,8 @@ func loggedPaths(t *testing.T, filter string, records ...telemetry.Record) (path
 	if filter != "" {
 		filter = `"filter":` + filter + `,`
 	}
-	logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON("/dev/stdout", filter))}, Outputs{Files: files}, format.Options{})
+	logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON("/dev/stdout", filter))},
+		Outputs{Files: files}, format.Options{})
 	for i := range records {
 		logs.Log(&records[i])
 	}
@@ -77,14 +80,21 @@ func (h headerMap) Get(name string) (string, bool) { v, ok := h[name]; return v,
 // Each filter, against the same five records.
 func TestFiltersSelectRecords(t *testing.T) {
 	records := []telemetry.Record{
-		{Path: "/ok", ResponseCode: 200, Duration: telemetry.Took(time.Second), RequestHeaders: headerMap{"x-team": "blue"}},
+		{
+			Path: "/ok", ResponseCode: 200, Duration: telemetry.Took(time.Second),
+			RequestHeaders: headerMap{"x-team": "blue"},
+		},
 		{Path: "/nr", ResponseCode: 404, Flags: telemetry.FlagsOf(telemetry.FlagNoRouteFound)},
-		{Path: "/uf", ResponseCode: 503, Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded)},
+		{
+			Path: "/uf", ResponseCode: 503, Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure,
+				telemetry.FlagUpstreamRetryLimitExceeded),
+		},
 		{Path: "/hc", ResponseCode: 200, HealthCheck: true, RequestHeaders: headerMap{"x-team": "Blue-2"}},
 		{Path: "/grpc", ResponseCode: 200, GRPC: true, GRPCStatus: telemetry.GRPC(7)},
 	}
 	status := func(op, v string) string {
-		return `{"status_code_filter":{"comparison":{"op":"` + op + `","value":{"default_value":` + v + `,"runtime_key":"x"}}}}`
+		return `{"status_code_filter":{"comparison":{"op":"` + op + `","value":{"default_value":` + v +
+			`,"runtime_key":"x"}}}}`
 	}
 	expression := func(e string) string {
 		return `{"extension_filter":{"name":"cel","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter","expression":` + strconv.Quote(e) + `}}}`
@@ -98,27 +108,64 @@ func TestFiltersSelectRecords(t *testing.T) {
 		{"as on connect_originate", `{"response_flag_filter":{"flags":["UF"]}}`, "/uf", ""},
 		{"as on listeners", `{"response_flag_filter":{"flags":["NR"]}}`, "/nr", ""},
 		{"any flag", `{"response_flag_filter":{}}`, "/nr /uf", ""},
-		{"and", `{"and_filter":{"filters":[` + status("GE", "400") + `,{"response_flag_filter":{"flags":["NR"]}}]}}`, "/nr", ""},
-		{"or", `{"or_filter":{"filters":[` + status("GE", "500") + `,{"response_flag_filter":{"flags":["NR"]}}]}}`, "/nr /uf", ""},
+		{
+			"and", `{"and_filter":{"filters":[` + status("GE", "400") + `,{"response_flag_filter":{"flags":["NR"]}}]}}`,
+			"/nr", "",
+		},
+		{
+			"or", `{"or_filter":{"filters":[` + status("GE", "500") + `,{"response_flag_filter":{"flags":["NR"]}}]}}`,
+			"/nr /uf", "",
+		},
 		{"not_health_check", `{"not_health_check_filter":{}}`, "/ok /nr /uf /grpc", ""},
-		{"duration", `{"duration_filter":{"comparison":{"op":"GE","value":{"default_value":1000,"runtime_key":"x"}}}}`, "/ok", ""},
+		{
+			"duration", `{"duration_filter":{"comparison":{"op":"GE","value":{"default_value":1000,"runtime_key":"x"}}}}`, "/ok", "",
+		},
 		{"grpc status", `{"grpc_status_filter":{"statuses":["PERMISSION_DENIED"]}}`, "/grpc", ""},
-		{"grpc status, excluded", `{"grpc_status_filter":{"statuses":["PERMISSION_DENIED","UNAVAILABLE"],"exclude":true}}`, "/ok /nr /hc", ""},
+		{
+			"grpc status, excluded",
+			`{"grpc_status_filter":{"statuses":["PERMISSION_DENIED","UNAVAILABLE"],"exclude":true}}`, "/ok /nr /hc", "",
+		},
 		{"header present", `{"header_filter":{"header":{"name":"x-team","present_match":true}}}`, "/ok /hc", ""},
 		{"header absent", `{"header_filter":{"header":{"name":"x-team","present_match":false}}}`, "/nr /uf /grpc", ""},
-		{"header prefix", `{"header_filter":{"header":{"name":"X-Team","string_match":{"prefix":"blue","ignore_case":true}}}}`, "/ok /hc", ""},
-		{"header regex is anchored", `{"header_filter":{"header":{"name":"x-team","string_match":{"safe_regex":{"regex":"bl.e"}}}}}`, "/ok", ""},
-		{"header, inverted", `{"header_filter":{"header":{"name":"x-team","invert_match":true,"string_match":{"exact":"blue"}}}}`, "/hc", ""},
+		{
+			"header prefix",
+			`{"header_filter":{"header":{"name":"X-Team","string_match":{"prefix":"blue","ignore_case":true}}}}`,
+			"/ok /hc", "",
+		},
+		{
+			"header regex is anchored",
+			`{"header_filter":{"header":{"name":"x-team","string_match":{"safe_regex":{"regex":"bl.e"}}}}}`, "/ok", "",
+		},
+		{
+			"header, inverted",
+			`{"header_filter":{"header":{"name":"x-team","invert_match":true,"string_match":{"exact":"blue"}}}}`,
+			"/hc", "",
+		},
 		{"pseudo-header", `{"header_filter":{"header":{"name":":path","string_match":{"exact":"/ok"}}}}`, "/ok", ""},
 		{"as of Telemetry filter.expression", expression("response.code >= 400"), "/nr /uf", ""},
 		{"CEL by header", expression("request.headers['x-team'].startsWith('blue')"), "/ok", ""},
-		{"CEL and status", `{"and_filter":{"filters":[` + status("GE", "400") + `,` + expression("response.code != 404") + `]}}`, "/uf", ""},
+		{
+			"CEL and status", `{"and_filter":{"filters":[` + status("GE", "400") + `,` +
+				expression("response.code != 404") + `]}}`, "/uf", "",
+		},
 		{"CEL that is no bool", expression("request.path"), "", ""},
-		{"CEL by an attribute that is never there", expression("request.pth == '/ok' || response.code == 404"), "/nr", "expression: attribute request.pth"},
-		{"CEL with a function that nobody knows", expression("request.path.lower() == '/ok'"), "/ok /nr /uf /hc /grpc", `unknown function "lower"; all requests are logged`},
-		{"CEL that does not parse", expression("request.path =="), "/ok /nr /uf /hc /grpc", "expression: CEL expression"},
+		{
+			"CEL by an attribute that is never there", expression("request.pth == '/ok' || response.code == 404"),
+			"/nr", "expression: attribute request.pth",
+		},
+		{
+			"CEL with a function that nobody knows", expression("request.path.lower() == '/ok'"),
+			"/ok /nr /uf /hc /grpc", `unknown function "lower"; all requests are logged`,
+		},
+		{
+			"CEL that does not parse", expression("request.path =="), "/ok /nr /uf /hc /grpc",
+			"expression: CEL expression",
+		},
 		{"another extension", `{"extension_filter":{"name":"x"}}`, "/ok /nr /uf /hc /grpc", "extension_filter x"},
-		{"another extension and status", `{"and_filter":{"filters":[` + status("GE", "400") + `,{"extension_filter":{"name":"x"}}]}}`, "/nr /uf", "extension_filter x"},
+		{
+			"another extension and status", `{"and_filter":{"filters":[` + status("GE", "400") +
+				`,{"extension_filter":{"name":"x"}}]}}`, "/nr /uf", "extension_filter x",
+		},
 		{"traceable", `{"traceable_filter":{}}`, "", ""},
 		{"header range", `{"header_filter":{"header":{"name":"x-team","range_match":{"start":1,"end":2}}}}`, "", ""},
 	} {
@@ -137,19 +184,33 @@ func TestCompileReportsUnsupportedConfig(t *testing.T) {
 	files := NewFiles(FileOptions{Stdout: io.Discard})
 	defer files.Close()
 	for _, c := range []struct{ log, want string }{
-		{strings.Replace(fileLoggerJSON("/dev/stdout", ""), "RESPONSE_FLAGS", "NO_SUCH", 1), "access_log[0] envoy.access_loggers.file: log_format: operator %NO_SUCH%"},
+		{
+			strings.Replace(fileLoggerJSON("/dev/stdout", ""), "RESPONSE_FLAGS", "NO_SUCH", 1),
+			"access_log[0] envoy.access_loggers.file: log_format: operator %NO_SUCH%",
+		},
 		{fileLoggerJSON("/no/such/dir/log", ""), "access_log[0] envoy.access_loggers.file: path: "},
-		{fileLoggerJSON("/dev/stdout", `"filter":{"response_flag_filter":{"flags":["XX"]}},`), "response_flag_filter.flags"},
-		{fileLoggerJSON("/dev/stdout", `"filter":{"header_filter":{"header":{"name":"a","string_match":{"safe_regex":{"regex":"("}}}}},`), `header_filter "a"`},
+		{
+			fileLoggerJSON("/dev/stdout", `"filter":{"response_flag_filter":{"flags":["XX"]}},`),
+			"response_flag_filter.flags",
+		},
+		{
+			fileLoggerJSON("/dev/stdout",
+				`"filter":{"header_filter":{"header":{"name":"a","string_match":{"safe_regex":{"regex":"("}}}}},`),
+			`header_filter "a"`,
+		},
 	} {
-		if _, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, c.log)}, Outputs{Files: files}, format.Options{}); !strings.Contains(strings.Join(unsupported, "\n"), c.want) {
+		if _, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, c.log)}, Outputs{Files: files},
+			format.Options{}); !strings.Contains(strings.Join(unsupported, "\n"), c.want) {
 			t.Errorf("reported %q, want %q in it", unsupported, c.want)
 		}
 	}
 	fluentd := `{"name":"envoy.access_loggers.fluentd","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.fluentd.v3.FluentdAccessLogConfig"}}`
 	cel := strings.Replace(fileLoggerJSON("/dev/stdout", ""), "RESPONSE_FLAGS", "CEL(request.pth)", 1)
-	logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fluentd), parseAccessLog(t, cel)}, Outputs{Files: files}, format.Options{})
-	if len(unsupported) != 2 || !strings.Contains(unsupported[0], "FluentdAccessLogConfig") || !strings.Contains(unsupported[1], "access_log[1]") || !strings.Contains(unsupported[1], "%CEL%: attribute request.pth") {
+	logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fluentd), parseAccessLog(t, cel)},
+		Outputs{Files: files}, format.Options{})
+	if len(unsupported) != 2 || !strings.Contains(unsupported[0], "FluentdAccessLogConfig") ||
+		!strings.Contains(unsupported[1], "access_log[1]") ||
+		!strings.Contains(unsupported[1], "%CEL%: attribute request.pth") {
 		t.Errorf("reported %q", unsupported)
 	}
 	if logs.Empty() || !(*Logs)(nil).Empty() {
@@ -163,8 +224,10 @@ func TestJSONFormatAndStreamLoggers(t *testing.T) {
 	out, errs := &syncBuffer{}, &syncBuffer{}
 	files := NewFiles(FileOptions{Stdout: out, Stderr: errs})
 	logs, unsupported := Compile([]*accesslogv3.AccessLog{
-		parseAccessLog(t, `{"name":"a","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog","log_format":{"json_format":{"code":"%RESPONSE_CODE%","path":"%REQ(:PATH)%"}}}}`),
-		parseAccessLog(t, `{"name":"b","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StderrAccessLog"}}`),
+		parseAccessLog(t,
+			`{"name":"a","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog","log_format":{"json_format":{"code":"%RESPONSE_CODE%","path":"%REQ(:PATH)%"}}}}`),
+		parseAccessLog(t,
+			`{"name":"b","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StderrAccessLog"}}`),
 	}, Outputs{Files: files}, format.Options{})
 	if len(unsupported) > 0 {
 		t.Fatal(unsupported)
@@ -185,7 +248,8 @@ func TestSharedFileSurvivesRotation(t *testing.T) {
 	files := NewFiles(FileOptions{FlushInterval: 10 * time.Millisecond})
 	var all []*Logs
 	for range 2 {
-		logs, _ := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON(path, ""))}, Outputs{Files: files}, format.Options{})
+		logs, _ := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON(path, ""))}, Outputs{Files: files},
+			format.Options{})
 		all = append(all, logs)
 	}
 	all[0].Log(&telemetry.Record{ResponseCode: 200, Path: "/1"})
@@ -232,7 +296,8 @@ func TestStalledReaderDoesNotBlock(t *testing.T) {
 		t.Fatal(err)
 	}
 	files := NewFiles(FileOptions{Stdout: w, Buffer: 128 << 10, FlushInterval: 5 * time.Millisecond})
-	logs, _ := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON("/dev/stdout", ""))}, Outputs{Files: files}, format.Options{})
+	logs, _ := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON("/dev/stdout", ""))},
+		Outputs{Files: files}, format.Options{})
 	rec := telemetry.Record{ResponseCode: 200, Path: "/" + strings.Repeat("x", 1000)}
 	const lines = 2000
 	begin := time.Now()
@@ -260,7 +325,8 @@ func TestStalledReaderDoesNotBlock(t *testing.T) {
 func TestLogDoesNotAllocate(t *testing.T) {
 	files := NewFiles(FileOptions{Stdout: io.Discard, FlushInterval: time.Hour})
 	defer files.Close()
-	logs, _ := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON("/dev/stdout", ""))}, Outputs{Files: files}, format.Options{})
+	logs, _ := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON("/dev/stdout", ""))},
+		Outputs{Files: files}, format.Options{})
 	rec := telemetry.Record{ResponseCode: 200, Path: "/x"}
 	for range 1000 {
 		logs.Log(&rec) // the buffer grows to its size

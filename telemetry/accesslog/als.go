@@ -57,14 +57,17 @@ func (a *alsSink) addCustomTags(p *datav3.AccessLogCommon, r *telemetry.Record) 
 }
 
 // als compiles an http_grpc or a tcp_grpc logger.
-func (s *Services) compileALSSink(config *grpcv3.HttpGrpcAccessLogConfig, tcp bool, o format.Options, report func(string, ...any)) (sink, error) {
+func (s *Services) compileALSSink(
+	config *grpcv3.HttpGrpcAccessLogConfig, tcp bool, o format.Options, report func(string, ...any),
+) (sink, error) {
 	common := config.GetCommonConfig()
 	tags, err := customtag.Compile(common.GetCustomTags(), o, report)
 	if err != nil {
 		return nil, fmt.Errorf("common_config.%w", err)
 	}
 	if common.GetGrpcStreamRetryPolicy() != nil {
-		report("common_config.grpc_stream_retry_policy is ignored; the stream is reopened until the buffered entries expire")
+		report("common_config.grpc_stream_retry_policy is ignored; the stream is reopened until the buffered " +
+			"entries expire")
 	}
 	to, err := httpservice.NewRemote(common.GetGrpcService(), s.clientOptions(o))
 	if err != nil {
@@ -77,7 +80,8 @@ func (s *Services) compileALSSink(config *grpcv3.HttpGrpcAccessLogConfig, tcp bo
 	}
 	queue, err := s.getOrCreateQueue(stream, func() *entryQueue {
 		out := &alsStream{remote: to, node: s.opts.Node, logName: common.GetLogName(), isTCP: tcp}
-		return s.newQueue(common.GetGrpcService().GetEnvoyGrpc().GetClusterName(), to.Timeout, common.GetBufferFlushInterval(), common.GetBufferSizeBytes(), out.send, out.close)
+		return s.newQueue(common.GetGrpcService().GetEnvoyGrpc().GetClusterName(), to.Timeout,
+			common.GetBufferFlushInterval(), common.GetBufferSizeBytes(), out.send, out.close)
 	})
 	if err != nil {
 		return nil, err

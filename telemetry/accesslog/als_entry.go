@@ -27,9 +27,12 @@ func newHTTPEntry(r *telemetry.Record, c *grpcv3.HttpGrpcAccessLogConfig) *datav
 	e := &datav3.HTTPAccessLogEntry{
 		CommonProperties: commonProperties(r, c.GetCommonConfig()),
 		Request: &datav3.HTTPRequestProperties{
-			RequestMethod: requestMethodProto(header(":method")), Scheme: cloneValidUTF8(header(":scheme")), Authority: cloneValidUTF8(header(":authority")),
-			Path: cloneValidUTF8(header(":path")), UserAgent: cloneValidUTF8(header("user-agent")), Referer: cloneValidUTF8(header("referer")),
-			ForwardedFor: cloneValidUTF8(header("x-forwarded-for")), RequestId: cloneValidUTF8(header("x-request-id")), OriginalPath: cloneValidUTF8(header("x-envoy-original-path")),
+			RequestMethod: requestMethodProto(header(":method")), Scheme: cloneValidUTF8(header(":scheme")),
+			Authority: cloneValidUTF8(header(":authority")),
+			Path:      cloneValidUTF8(header(":path")), UserAgent: cloneValidUTF8(header("user-agent")),
+			Referer:      cloneValidUTF8(header("referer")),
+			ForwardedFor: cloneValidUTF8(header("x-forwarded-for")), RequestId: cloneValidUTF8(header("x-request-id")),
+			OriginalPath:        cloneValidUTF8(header("x-envoy-original-path")),
 			RequestHeadersBytes: uint64(telemetry.HeaderSize(r.RequestHeaders)), RequestBodyBytes: r.BytesReceived,
 			RequestHeaders:          selectHeaders(c.GetAdditionalRequestHeadersToLog(), r.RequestHeader),
 			UpstreamHeaderBytesSent: r.UpstreamHeaderBytesSent, DownstreamHeaderBytesReceived: r.HeaderBytesReceived,
@@ -66,15 +69,18 @@ func newTCPEntry(r *telemetry.Record, c *grpcv3.CommonGrpcAccessLogConfig) *data
 
 func commonProperties(r *telemetry.Record, c *grpcv3.CommonGrpcAccessLogConfig) *datav3.AccessLogCommon {
 	p := &datav3.AccessLogCommon{
-		DownstreamRemoteAddress: addressProto(r.DownstreamRemote), DownstreamLocalAddress: addressProto(r.DownstreamLocal),
+		DownstreamRemoteAddress:       addressProto(r.DownstreamRemote),
+		DownstreamLocalAddress:        addressProto(r.DownstreamLocal),
 		DownstreamDirectRemoteAddress: addressProto(r.DownstreamRemote), TlsProperties: tlsProperties(r),
 		StartTime: timestamppb.New(r.Start), Duration: durationProto(r.Duration),
 		UpstreamRemoteAddress: upstreamAddress(r), UpstreamCluster: r.UpstreamCluster,
 		ResponseFlags: responseFlagsProto(r.Flags), Metadata: metadataProto(r), RouteName: r.RouteName,
-		UpstreamTransportFailureReason: cloneValidUTF8(r.UpstreamTransportFailureReason), UpstreamRequestAttemptCount: uint32(r.Attempts),
-		ConnectionTerminationDetails: cloneValidUTF8(r.ConnectionTerminationDetails), StreamId: cloneValidUTF8(string(format.AppendStreamID(nil, r))),
-		FilterStateObjects:      filterStateObjects(r, c.GetFilterStateObjectsToLog()),
-		DownstreamWireBytesSent: r.WireBytesSent, DownstreamWireBytesReceived: r.WireBytesReceived,
+		UpstreamTransportFailureReason: cloneValidUTF8(r.UpstreamTransportFailureReason),
+		UpstreamRequestAttemptCount:    uint32(r.Attempts),
+		ConnectionTerminationDetails:   cloneValidUTF8(r.ConnectionTerminationDetails),
+		StreamId:                       cloneValidUTF8(string(format.AppendStreamID(nil, r))),
+		FilterStateObjects:             filterStateObjects(r, c.GetFilterStateObjectsToLog()),
+		DownstreamWireBytesSent:        r.WireBytesSent, DownstreamWireBytesReceived: r.WireBytesReceived,
 		UpstreamWireBytesSent: r.UpstreamWireBytesSent, UpstreamWireBytesReceived: r.UpstreamWireBytesReceived,
 		AccessLogType: accessLogType(r),
 	}
@@ -150,9 +156,12 @@ func upstreamAddress(r *telemetry.Record) *corev3.Address {
 // internalAddress is envoy://listener/endpoint-id.
 func internalAddress(text string) *corev3.Address {
 	listener, id, _ := strings.Cut(strings.TrimPrefix(text, "envoy://"), "/")
-	return &corev3.Address{Address: &corev3.Address_EnvoyInternalAddress{EnvoyInternalAddress: &corev3.EnvoyInternalAddress{
-		AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: listener}, EndpointId: id,
-	}}}
+	return &corev3.Address{
+		Address: &corev3.Address_EnvoyInternalAddress{EnvoyInternalAddress: &corev3.EnvoyInternalAddress{
+			AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: listener},
+			EndpointId:           id,
+		}},
+	}
 }
 
 func tlsProperties(r *telemetry.Record) *datav3.TLSProperties {
@@ -163,7 +172,8 @@ func tlsProperties(r *telemetry.Record) *datav3.TLSProperties {
 		return &datav3.TLSProperties{TlsSniHostname: cloneValidUTF8(r.RequestedServerName)}
 	}
 	p := &datav3.TLSProperties{
-		TlsSniHostname: cloneValidUTF8(r.RequestedServerName), TlsCipherSuite: wrapperspb.UInt32(uint32(r.TLS.State.CipherSuite)),
+		TlsSniHostname:            cloneValidUTF8(r.RequestedServerName),
+		TlsCipherSuite:            wrapperspb.UInt32(uint32(r.TLS.State.CipherSuite)),
 		PeerCertificateProperties: &datav3.TLSProperties_CertificateProperties{},
 	}
 	switch r.TLS.State.Version {
@@ -173,12 +183,15 @@ func tlsProperties(r *telemetry.Record) *datav3.TLSProperties {
 		p.TlsVersion = datav3.TLSProperties_TLSv1_3
 	}
 	if r.LocalPrincipal != "" {
-		p.LocalCertificateProperties = &datav3.TLSProperties_CertificateProperties{SubjectAltName: []*datav3.TLSProperties_CertificateProperties_SubjectAltName{uriSAN(r.LocalPrincipal)}}
+		p.LocalCertificateProperties = &datav3.TLSProperties_CertificateProperties{
+			SubjectAltName: []*datav3.TLSProperties_CertificateProperties_SubjectAltName{uriSAN(r.LocalPrincipal)},
+		}
 	}
 	if c := r.TLS.Peer(); c != nil {
 		p.PeerCertificateProperties.Subject = c.Subject.String()
 		for _, u := range c.URIs {
-			p.PeerCertificateProperties.SubjectAltName = append(p.PeerCertificateProperties.SubjectAltName, uriSAN(u.String()))
+			p.PeerCertificateProperties.SubjectAltName = append(p.PeerCertificateProperties.SubjectAltName,
+				uriSAN(u.String()))
 		}
 	}
 	return p
@@ -235,7 +248,9 @@ func filterStateObject(r *telemetry.Record, key string) proto.Message {
 		if r.RequestMessages+r.ResponseMessages == 0 {
 			return nil
 		}
-		return &grpcstatsv3.FilterObject{RequestMessageCount: r.RequestMessages, ResponseMessageCount: r.ResponseMessages}
+		return &grpcstatsv3.FilterObject{
+			RequestMessageCount: r.RequestMessages, ResponseMessageCount: r.ResponseMessages,
+		}
 	}
 	if v, ok := r.StateText(key); ok {
 		return wrapperspb.String(cloneValidUTF8(v))
@@ -248,25 +263,38 @@ func responseFlagsProto(s telemetry.Flags) *datav3.ResponseFlags {
 		return nil
 	}
 	f := &datav3.ResponseFlags{
-		FailedLocalHealthcheck: s.Has(telemetry.FlagFailedLocalHealthCheck), NoHealthyUpstream: s.Has(telemetry.FlagNoHealthyUpstream),
-		UpstreamRequestTimeout: s.Has(telemetry.FlagUpstreamRequestTimeout), LocalReset: s.Has(telemetry.FlagLocalReset),
-		UpstreamRemoteReset: s.Has(telemetry.FlagUpstreamRemoteReset), UpstreamConnectionFailure: s.Has(telemetry.FlagUpstreamConnectionFailure),
-		UpstreamConnectionTermination: s.Has(telemetry.FlagUpstreamConnectionTermination), UpstreamOverflow: s.Has(telemetry.FlagUpstreamOverflow),
-		NoRouteFound: s.Has(telemetry.FlagNoRouteFound), DelayInjected: s.Has(telemetry.FlagDelayInjected),
-		FaultInjected: s.Has(telemetry.FlagFaultInjected), RateLimited: s.Has(telemetry.FlagRateLimited),
-		RateLimitServiceError:           s.Has(telemetry.FlagRateLimitServiceError),
-		DownstreamConnectionTermination: s.Has(telemetry.FlagDownstreamConnectionTermination),
-		UpstreamRetryLimitExceeded:      s.Has(telemetry.FlagUpstreamRetryLimitExceeded), StreamIdleTimeout: s.Has(telemetry.FlagStreamIdleTimeout),
+		FailedLocalHealthcheck:           s.Has(telemetry.FlagFailedLocalHealthCheck),
+		NoHealthyUpstream:                s.Has(telemetry.FlagNoHealthyUpstream),
+		UpstreamRequestTimeout:           s.Has(telemetry.FlagUpstreamRequestTimeout),
+		LocalReset:                       s.Has(telemetry.FlagLocalReset),
+		UpstreamRemoteReset:              s.Has(telemetry.FlagUpstreamRemoteReset),
+		UpstreamConnectionFailure:        s.Has(telemetry.FlagUpstreamConnectionFailure),
+		UpstreamConnectionTermination:    s.Has(telemetry.FlagUpstreamConnectionTermination),
+		UpstreamOverflow:                 s.Has(telemetry.FlagUpstreamOverflow),
+		NoRouteFound:                     s.Has(telemetry.FlagNoRouteFound),
+		DelayInjected:                    s.Has(telemetry.FlagDelayInjected),
+		FaultInjected:                    s.Has(telemetry.FlagFaultInjected),
+		RateLimited:                      s.Has(telemetry.FlagRateLimited),
+		RateLimitServiceError:            s.Has(telemetry.FlagRateLimitServiceError),
+		DownstreamConnectionTermination:  s.Has(telemetry.FlagDownstreamConnectionTermination),
+		UpstreamRetryLimitExceeded:       s.Has(telemetry.FlagUpstreamRetryLimitExceeded),
+		StreamIdleTimeout:                s.Has(telemetry.FlagStreamIdleTimeout),
 		InvalidEnvoyRequestHeaders:       s.Has(telemetry.FlagInvalidEnvoyRequestHeaders),
 		DownstreamProtocolError:          s.Has(telemetry.FlagDownstreamProtocolError),
 		UpstreamMaxStreamDurationReached: s.Has(telemetry.FlagUpstreamMaxStreamDurationReached),
-		ResponseFromCacheFilter:          s.Has(telemetry.FlagResponseFromCacheFilter), NoFilterConfigFound: s.Has(telemetry.FlagNoFilterConfigFound),
-		DurationTimeout: s.Has(telemetry.FlagDurationTimeout), UpstreamProtocolError: s.Has(telemetry.FlagUpstreamProtocolError),
-		NoClusterFound: s.Has(telemetry.FlagNoClusterFound), OverloadManager: s.Has(telemetry.FlagOverloadManagerTerminated),
-		DnsResolutionFailure: s.Has(telemetry.FlagDNSResolutionFailed), DownstreamRemoteReset: s.Has(telemetry.FlagDownstreamRemoteReset),
+		ResponseFromCacheFilter:          s.Has(telemetry.FlagResponseFromCacheFilter),
+		NoFilterConfigFound:              s.Has(telemetry.FlagNoFilterConfigFound),
+		DurationTimeout:                  s.Has(telemetry.FlagDurationTimeout),
+		UpstreamProtocolError:            s.Has(telemetry.FlagUpstreamProtocolError),
+		NoClusterFound:                   s.Has(telemetry.FlagNoClusterFound),
+		OverloadManager:                  s.Has(telemetry.FlagOverloadManagerTerminated),
+		DnsResolutionFailure:             s.Has(telemetry.FlagDNSResolutionFailed),
+		DownstreamRemoteReset:            s.Has(telemetry.FlagDownstreamRemoteReset),
 	}
 	if s.Has(telemetry.FlagUnauthorizedExternalService) {
-		f.UnauthorizedDetails = &datav3.ResponseFlags_Unauthorized{Reason: datav3.ResponseFlags_Unauthorized_EXTERNAL_SERVICE}
+		f.UnauthorizedDetails = &datav3.ResponseFlags_Unauthorized{
+			Reason: datav3.ResponseFlags_Unauthorized_EXTERNAL_SERVICE,
+		}
 	}
 	return f
 }

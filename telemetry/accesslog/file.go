@@ -77,7 +77,9 @@ func (f *Files) Open(path string) (*File, error) {
 	if file, err := f.lookup(path); file != nil || err != nil {
 		return file, err
 	}
-	file := &File{owner: f, path: path, wake: make(chan struct{}, 1), quit: make(chan struct{}), done: make(chan struct{})}
+	file := &File{
+		owner: f, path: path, wake: make(chan struct{}, 1), quit: make(chan struct{}), done: make(chan struct{}),
+	}
 	opened := make(chan error, 1)
 	go func() { opened <- file.reopen() }()
 	select {

@@ -10,7 +10,8 @@ import (
 func compileExtensionFilter(f *accesslogv3.ExtensionFilter, o filterOptions) (filter, error) {
 	c := &celv3.ExpressionFilter{}
 	if !f.GetTypedConfig().MessageIs(c) {
-		o.report("filter.extension_filter %s (%s) is not supported; all requests are logged", f.GetName(), f.GetTypedConfig().GetTypeUrl())
+		o.report("filter.extension_filter %s (%s) is not supported; all requests are logged", f.GetName(),
+			f.GetTypedConfig().GetTypeUrl())
 		return matchAll, nil
 	}
 	if err := f.GetTypedConfig().UnmarshalTo(c); err != nil {

@@ -13,7 +13,10 @@ import (
 // All headers of a request are parts of one string. What waits for a log service keeps what it shows of them, and not the rest: 4 MiB of
 // entries would hold half a gigabyte of a hostile client's heads.
 func TestQueuedEntriesDoNotRetainHeaderBlock(t *testing.T) {
-	for name, logger := range map[string]string{"als": httpALSLoggerJSON, "tcp": tcpALSLoggerJSON, "otel": strings.Replace(otelLoggerJSON, `"body":`, `"custom_tags":[{"tag":"team","request_header":{"name":"x-team"}}],"body":`, 1)} {
+	for name, logger := range map[string]string{
+		"als": httpALSLoggerJSON, "tcp": tcpALSLoggerJSON, "otel": strings.Replace(otelLoggerJSON, `"body":`,
+			`"custom_tags":[{"tag":"team","request_header":{"name":"x-team"}}],"body":`, 1),
+	} {
 		t.Run(name, func(t *testing.T) {
 			l := listenLoopback(t)
 			defer func() { _ = l.Close() }() // it accepts nothing
@@ -28,9 +31,14 @@ func TestQueuedEntriesDoNotRetainHeaderBlock(t *testing.T) {
 				runtime.AddCleanup(memory, func(c chan struct{}) { close(c) }, collected)
 				head := unsafe.String(&memory[0], len(memory))
 				r := sampleRecord()
-				r.Method, r.Path, r.Authority, r.Scheme, r.RequestID = head[:3], head[3:9], head[9:20], head[20:24], head[24:60]
-				r.RequestHeaders = headerLines{"x-team": head[60:70], "user-agent": head[70:80], "referer": head[80:90], "x-forwarded-for": head[90:99]}
-				r.RequestedServerName, r.ResponseCodeDetails, r.ConnectionTerminationDetails = head[100:110], head[110:120], head[120:130]
+				r.Method, r.Path, r.Authority, r.Scheme, r.RequestID = head[:3], head[3:9], head[9:20],
+					head[20:24], head[24:60]
+				r.RequestHeaders = headerLines{
+					"x-team": head[60:70], "user-agent": head[70:80], "referer": head[80:90],
+					"x-forwarded-for": head[90:99],
+				}
+				r.RequestedServerName, r.ResponseCodeDetails, r.ConnectionTerminationDetails = head[100:110],
+					head[110:120], head[120:130]
 				r.FilterState = constantFilterState(head[130:140])
 				logs.Log(&r)
 			}()

@@ -46,7 +46,8 @@ func (o *otlpSink) log(r *telemetry.Record) {
 		rec.Body = o.body(r)
 	}
 	for i := range o.attributes {
-		rec.Attributes = append(rec.Attributes, &commonpb.KeyValue{Key: o.attributes[i].key, Value: o.attributes[i].value(r)})
+		rec.Attributes = append(rec.Attributes,
+			&commonpb.KeyValue{Key: o.attributes[i].key, Value: o.attributes[i].value(r)})
 	}
 	for i := range o.tags {
 		if v, ok := o.tags[i].Value(r); ok {
@@ -79,8 +80,11 @@ func otlpString(s string) *commonpb.AnyValue {
 }
 
 // otlp compiles an open_telemetry logger.
-func (s *Services) compileOTLPSink(c *otelv3.OpenTelemetryAccessLogConfig, o format.Options, report func(string, ...any)) (sink, error) {
-	service, common := c.GetGrpcService(), c.GetCommonConfig() //nolint:staticcheck // common_config is deprecated, and what istiod sends
+func (s *Services) compileOTLPSink(
+	c *otelv3.OpenTelemetryAccessLogConfig, o format.Options, report func(string, ...any),
+) (sink, error) {
+	service, common := c.GetGrpcService(),
+		c.GetCommonConfig() //nolint:staticcheck // common_config is deprecated, and what istiod sends
 	if service == nil {
 		service = common.GetGrpcService()
 	}
@@ -89,9 +93,13 @@ func (s *Services) compileOTLPSink(c *otelv3.OpenTelemetryAccessLogConfig, o for
 			report("resource_detectors %s has no effect", d.GetName())
 		}
 	}
-	out := &otlpSink{filterStateKeys: append(append([]string(nil), common.GetFilterStateObjectsToLog()...), c.GetFilterStateObjectsToLog()...)}
+	out := &otlpSink{
+		filterStateKeys: append(append([]string(nil), common.GetFilterStateObjectsToLog()...),
+			c.GetFilterStateObjectsToLog()...),
+	}
 	var err error
-	if out.tags, err = customtag.Compile(slices.Concat(common.GetCustomTags(), c.GetCustomTags()), o, report); err != nil {
+	if out.tags, err = customtag.Compile(slices.Concat(common.GetCustomTags(), c.GetCustomTags()), o,
+		report); err != nil {
 		return nil, err
 	}
 	if c.GetBody() != nil {
@@ -112,7 +120,8 @@ func (s *Services) compileOTLPSink(c *otelv3.OpenTelemetryAccessLogConfig, o for
 	}
 	// What a collector is told does not depend on the formats, so loggers that differ only in these share a connection.
 	shared := proto.Clone(c).(*otelv3.OpenTelemetryAccessLogConfig)
-	shared.Body, shared.Attributes, shared.FilterStateObjectsToLog, shared.Formatters, shared.CustomTags = nil, nil, nil, nil, nil
+	shared.Body, shared.Attributes, shared.FilterStateObjectsToLog, shared.Formatters, shared.CustomTags = nil,
+		nil, nil, nil, nil
 	out.queue, err = s.getOrCreateQueue(shared, func() *entryQueue {
 		flush, size := c.GetBufferFlushInterval(), c.GetBufferSizeBytes()
 		if flush == nil {
@@ -121,7 +130,8 @@ func (s *Services) compileOTLPSink(c *otelv3.OpenTelemetryAccessLogConfig, o for
 		if size == nil {
 			size = common.GetBufferSizeBytes()
 		}
-		cluster, resource := cmp.Or(c.GetHttpService().GetHttpUri().GetCluster(), service.GetEnvoyGrpc().GetClusterName()), s.otlpResource(c, o)
+		cluster, resource := cmp.Or(c.GetHttpService().GetHttpUri().GetCluster(),
+			service.GetEnvoyGrpc().GetClusterName()), s.otlpResource(c, o)
 		return s.newQueue(cluster, to.Timeout, flush, size, func(ctx context.Context, batch []proto.Message) error {
 			scope := &otlppb.ScopeLogs{}
 			for _, m := range batch {
@@ -151,7 +161,10 @@ func (s *Services) otlpResource(c *otelv3.OpenTelemetryAccessLogConfig, o format
 			name = c.GetCommonConfig().GetLogName() //nolint:staticcheck // deprecated, and what istiod sends
 		}
 		n := s.opts.Node
-		for _, l := range [][2]string{{"log_name", name}, {"zone_name", n.GetLocality().GetZone()}, {"cluster_name", n.GetCluster()}, {"node_name", n.GetId()}} {
+		for _, l := range [][2]string{
+			{"log_name", name}, {"zone_name", n.GetLocality().GetZone()}, {"cluster_name", n.GetCluster()},
+			{"node_name", n.GetId()},
+		} {
 			r.Attributes = append(r.Attributes, &commonpb.KeyValue{Key: l[0], Value: otlpString(l[1])})
 		}
 	}
@@ -162,7 +175,8 @@ func (s *Services) otlpResource(c *otelv3.OpenTelemetryAccessLogConfig, o format
 		list, _ := o.Env("OTEL_RESOURCE_ATTRIBUTES")
 		for pair := range strings.SplitSeq(list, ",") {
 			if k, v, ok := strings.Cut(pair, "="); ok {
-				r.Attributes = append(r.Attributes, &commonpb.KeyValue{Key: strings.TrimSpace(k), Value: otlpString(strings.TrimSpace(v))})
+				r.Attributes = append(r.Attributes,
+					&commonpb.KeyValue{Key: strings.TrimSpace(k), Value: otlpString(strings.TrimSpace(v))})
 			}
 		}
 	}

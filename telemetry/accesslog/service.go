@@ -135,7 +135,8 @@ const (
 type entryQueue = delivery.Queue[proto.Message]
 
 // newQueue makes the queue for a service, which is known by its cluster.
-func (s *Services) newQueue(cluster string, timeout time.Duration, flush *durationpb.Duration, size *wrapperspb.UInt32Value,
+func (s *Services) newQueue(cluster string, timeout time.Duration, flush *durationpb.Duration,
+	size *wrapperspb.UInt32Value,
 	send func(context.Context, []proto.Message) error, close func(),
 ) *entryQueue {
 	batch := defaultBatchSize
@@ -144,8 +145,13 @@ func (s *Services) newQueue(cluster string, timeout time.Duration, flush *durati
 	}
 	return delivery.NewQueue(delivery.QueueOptions[proto.Message]{
 		Send: send, Close: close, Size: proto.Size,
-		Buffer: delivery.Load{Items: math.MaxInt, Bytes: s.opts.Buffer}, Batch: delivery.Load{Items: math.MaxInt, Bytes: batch}, Message: delivery.Load{Items: math.MaxInt, Bytes: maxMessageBytes},
-		Flush: cmp.Or(max(flush.AsDuration(), 0), defaultFlushInterval), Idle: s.opts.Idle, Timeout: timeout, Keep: s.opts.Keep, Counts: &s.counts,
-		Losses: delivery.Losses{Log: s.opts.Log.With("service", clusterHost(cluster)), What: "log entries", Where: "the log service"},
+		Buffer:  delivery.Load{Items: math.MaxInt, Bytes: s.opts.Buffer},
+		Batch:   delivery.Load{Items: math.MaxInt, Bytes: batch},
+		Message: delivery.Load{Items: math.MaxInt, Bytes: maxMessageBytes},
+		Flush:   cmp.Or(max(flush.AsDuration(), 0), defaultFlushInterval), Idle: s.opts.Idle, Timeout: timeout,
+		Keep: s.opts.Keep, Counts: &s.counts,
+		Losses: delivery.Losses{
+			Log: s.opts.Log.With("service", clusterHost(cluster)), What: "log entries", Where: "the log service",
+		},
 	})
 }

@@ -72,7 +72,9 @@ func (c *fakeCollector) StreamAccessLogs(s alsv3.AccessLogService_StreamAccessLo
 	}
 }
 
-func (c *fakeCollector) Export(ctx context.Context, r *logspb.ExportLogsServiceRequest) (*logspb.ExportLogsServiceResponse, error) {
+func (c *fakeCollector) Export(
+	ctx context.Context, r *logspb.ExportLogsServiceRequest,
+) (*logspb.ExportLogsServiceResponse, error) {
 	if c.busyResponsesLeft.Add(-1) >= 0 {
 		return nil, status.Error(codes.Unavailable, "busy")
 	}
@@ -83,7 +85,11 @@ func (c *fakeCollector) Export(ctx context.Context, r *logspb.ExportLogsServiceR
 	if c.rejectsPerExport == 0 {
 		return &logspb.ExportLogsServiceResponse{}, nil
 	}
-	return &logspb.ExportLogsServiceResponse{PartialSuccess: &logspb.ExportLogsPartialSuccess{RejectedLogRecords: c.rejectsPerExport, ErrorMessage: "too old"}}, nil
+	return &logspb.ExportLogsServiceResponse{
+		PartialSuccess: &logspb.ExportLogsPartialSuccess{
+			RejectedLogRecords: c.rejectsPerExport, ErrorMessage: "too old",
+		},
+	}, nil
 }
 
 // ServeHTTP is OTLP over HTTP.
@@ -153,13 +159,15 @@ const (
 	grpcServiceJSON = `"grpc_service":{"envoy_grpc":{"cluster_name":"outbound|9000||logs.default.svc"},"initial_metadata":[{"key":"X-Tenant","value":"blue"}]}`
 
 	httpALSLoggerJSON = `{"name":"envoy.access_loggers.http_grpc","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig",
-		"common_config":{"log_name":"http_envoy_accesslog",` + grpcServiceJSON + `,"transport_api_version":"V3","buffer_flush_interval":"0.02s",
+		"common_config":{"log_name":"http_envoy_accesslog",` + grpcServiceJSON +
+		`,"transport_api_version":"V3","buffer_flush_interval":"0.02s",
 			"filter_state_objects_to_log":["downstream_peer","upstream_peer","io.istio.peer_principal","none"],"custom_tags":[{"tag":"team","request_header":{"name":"x-team"}}]},
 		"additional_request_headers_to_log":["X-Team"],"additional_response_headers_to_log":["content-type"],"additional_response_trailers_to_log":["x-sum"]}}`
 	tcpALSLoggerJSON = `{"name":"envoy.tcp_grpc_access_log","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.grpc.v3.TcpGrpcAccessLogConfig",
 		"common_config":{"log_name":"tcp_envoy_accesslog",` + grpcServiceJSON + `,"buffer_flush_interval":"0.02s"}}}`
 	otelLoggerJSON = `{"name":"envoy.access_loggers.open_telemetry","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.open_telemetry.v3.OpenTelemetryAccessLogConfig",
-		"common_config":{"log_name":"otel_envoy_accesslog",` + grpcServiceJSON + `,"buffer_flush_interval":"0.02s","filter_state_objects_to_log":["upstream_peer"]},
+		"common_config":{"log_name":"otel_envoy_accesslog",` + grpcServiceJSON +
+		`,"buffer_flush_interval":"0.02s","filter_state_objects_to_log":["upstream_peer"]},
 		"body":{"string_value":"%REQ(:METHOD)% %RESPONSE_CODE% %REQ(none)%"},
 		"attributes":{"values":[{"key":"path","value":{"string_value":"%REQ(:PATH)%"}},{"key":"n","value":{"int_value":"7"}},
 			{"key":"peer","value":{"kvlist_value":{"values":[{"key":"name","value":{"string_value":"%FILTER_STATE(upstream_peer:FIELD:workload)%"}}]}}}]}}}`
@@ -186,19 +194,27 @@ func (fakeRequestMetadata) Lookup(telemetry.MetadataSource, string, []string) *s
 	return nil
 }
 func (fakeRequestMetadata) Namespaces(yield func(string, *structpb.Struct) bool) {
-	yield("envoy.filters.http.rbac", &structpb.Struct{Fields: map[string]*structpb.Value{"shadow": structpb.NewStringValue("denied")}})
+	yield("envoy.filters.http.rbac", &structpb.Struct{
+		Fields: map[string]*structpb.Value{"shadow": structpb.NewStringValue("denied")},
+	})
 }
 
 func sampleRecord() telemetry.Record {
 	return telemetry.Record{
 		Start: time.Unix(1_700_000_000, 5), Duration: telemetry.Took(3 * time.Millisecond), Protocol: telemetry.HTTP11,
-		Method: "POST", Path: "/a\xff", Authority: "reviews", RequestID: "id-1", ResponseCode: 503, ResponseCodeDetails: "via_upstream",
-		RequestHeaders: headerLines{"x-team": "blue", "user-agent": "curl"}, ResponseHeaders: headerLines{"content-type": "text/plain"}, ResponseTrailers: headerLines{"x-sum": "1"},
-		Flags:            telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUnauthorizedExternalService),
-		DownstreamRemote: netip.MustParseAddrPort("10.0.0.1:4321"), DownstreamLocal: netip.MustParseAddrPort("10.96.0.1:80"),
-		UpstreamHost: "envoy://connect_originate/10.0.0.2:8080", UpstreamAddress: netip.MustParseAddrPort("10.0.0.2:8080"), UpstreamCluster: "c", Attempts: 2,
-		BytesReceived: 11, BytesSent: 22, PeerPrincipal: "spiffe://x", Destination: &telemetry.Peer{Workload: "reviews-v1"},
-		TraceID: "0102030405060708090a0b0c0d0e0f10", SpanID: "0102030405060708", Metadata: fakeRequestMetadata{},
+		Method: "POST", Path: "/a\xff", Authority: "reviews", RequestID: "id-1", ResponseCode: 503,
+		ResponseCodeDetails: "via_upstream",
+		RequestHeaders:      headerLines{"x-team": "blue", "user-agent": "curl"},
+		ResponseHeaders:     headerLines{"content-type": "text/plain"}, ResponseTrailers: headerLines{"x-sum": "1"},
+		Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure,
+			telemetry.FlagUnauthorizedExternalService),
+		DownstreamRemote: netip.MustParseAddrPort("10.0.0.1:4321"),
+		DownstreamLocal:  netip.MustParseAddrPort("10.96.0.1:80"),
+		UpstreamHost:     "envoy://connect_originate/10.0.0.2:8080",
+		UpstreamAddress:  netip.MustParseAddrPort("10.0.0.2:8080"), UpstreamCluster: "c", Attempts: 2,
+		BytesReceived: 11, BytesSent: 22, PeerPrincipal: "spiffe://x",
+		Destination: &telemetry.Peer{Workload: "reviews-v1"},
+		TraceID:     "0102030405060708090a0b0c0d0e0f10", SpanID: "0102030405060708", Metadata: fakeRequestMetadata{},
 		Timing: telemetry.Timing{UpstreamFirstTx: telemetry.At(time.Millisecond)},
 	}
 }
@@ -239,7 +255,8 @@ func TestALSEntriesMatchEnvoy(t *testing.T) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.streamIDs) != 2 || len(c.httpEntries) != 1 || len(c.tcpEntries) != 1 {
-		t.Fatalf("%d streams, %d HTTP and %d TCP entries, want 2, 1 and 1; counts %+v", len(c.streamIDs), len(c.httpEntries), len(c.tcpEntries), s.Counts())
+		t.Fatalf("%d streams, %d HTTP and %d TCP entries, want 2, 1 and 1; counts %+v", len(c.streamIDs),
+			len(c.httpEntries), len(c.tcpEntries), s.Counts())
 	}
 	for _, id := range c.streamIDs {
 		if id.GetNode().GetId() != "waypoint~1" || !strings.HasSuffix(id.GetLogName(), "_envoy_accesslog") {
@@ -249,29 +266,41 @@ func TestALSEntriesMatchEnvoy(t *testing.T) {
 	e := c.httpEntries[0]
 	p := e.GetCommonProperties()
 	for name, ok := range map[string]bool{
-		"protocol": e.GetProtocolVersion() == datav3.HTTPAccessLogEntry_HTTP11, "method": e.GetRequest().GetRequestMethod() == corev3.RequestMethod_POST,
-		"path": e.GetRequest().GetPath() == "/a\uFFFD", "authority": e.GetRequest().GetAuthority() == "reviews", "request id": e.GetRequest().GetRequestId() == "id-1",
-		"user agent": e.GetRequest().GetUserAgent() == "curl", "request header": e.GetRequest().GetRequestHeaders()["x-team"] == "blue",
-		"body bytes": e.GetRequest().GetRequestBodyBytes() == 11 && e.GetResponse().GetResponseBodyBytes() == 22, "header bytes": e.GetRequest().GetRequestHeadersBytes() == 24,
-		"code": e.GetResponse().GetResponseCode().GetValue() == 503, "details": e.GetResponse().GetResponseCodeDetails() == "via_upstream",
-		"response header": e.GetResponse().GetResponseHeaders()["content-type"] == "text/plain", "trailer": e.GetResponse().GetResponseTrailers()["x-sum"] == "1",
-		"flags":    p.GetResponseFlags().GetUpstreamConnectionFailure() && p.GetResponseFlags().GetUnauthorizedDetails() != nil && !p.GetResponseFlags().GetNoRouteFound(),
+		"protocol": e.GetProtocolVersion() == datav3.HTTPAccessLogEntry_HTTP11,
+		"method":   e.GetRequest().GetRequestMethod() == corev3.RequestMethod_POST,
+		"path":     e.GetRequest().GetPath() == "/a\uFFFD", "authority": e.GetRequest().GetAuthority() == "reviews",
+		"request id":      e.GetRequest().GetRequestId() == "id-1",
+		"user agent":      e.GetRequest().GetUserAgent() == "curl",
+		"request header":  e.GetRequest().GetRequestHeaders()["x-team"] == "blue",
+		"body bytes":      e.GetRequest().GetRequestBodyBytes() == 11 && e.GetResponse().GetResponseBodyBytes() == 22,
+		"header bytes":    e.GetRequest().GetRequestHeadersBytes() == 24,
+		"code":            e.GetResponse().GetResponseCode().GetValue() == 503,
+		"details":         e.GetResponse().GetResponseCodeDetails() == "via_upstream",
+		"response header": e.GetResponse().GetResponseHeaders()["content-type"] == "text/plain",
+		"trailer":         e.GetResponse().GetResponseTrailers()["x-sum"] == "1",
+		"flags": p.GetResponseFlags().GetUpstreamConnectionFailure() &&
+			p.GetResponseFlags().GetUnauthorizedDetails() != nil && !p.GetResponseFlags().GetNoRouteFound(),
 		"client":   p.GetDownstreamRemoteAddress().GetSocketAddress().GetPortValue() == 4321,
 		"endpoint": p.GetUpstreamRemoteAddress().GetEnvoyInternalAddress().GetEndpointId() == "10.0.0.2:8080",
-		"start":    p.GetStartTime().AsTime().Equal(r.Start), "duration": p.GetDuration().AsDuration() == 3*time.Millisecond,
-		"first byte": p.GetTimeToFirstUpstreamTxByte().AsDuration() == time.Millisecond && p.GetTimeToLastRxByte() == nil,
-		"cluster":    p.GetUpstreamCluster() == "c" && p.GetUpstreamRequestAttemptCount() == 2,
-		"metadata":   p.GetMetadata().GetFilterMetadata()["envoy.filters.http.rbac"].GetFields()["shadow"].GetStringValue() == "denied",
-		"state":      len(p.GetFilterStateObjects()) == 2 && p.GetFilterStateObjects()["upstream_peer"] != nil && p.GetFilterStateObjects()["io.istio.peer_principal"] != nil,
-		"tags":       len(p.GetCustomTags()) == 1 && p.GetCustomTags()["team"] == "blue",
-		"log type":   p.GetAccessLogType() == datav3.AccessLogType_DownstreamEnd,
+		"start":    p.GetStartTime().AsTime().Equal(r.Start),
+		"duration": p.GetDuration().AsDuration() == 3*time.Millisecond,
+		"first byte": p.GetTimeToFirstUpstreamTxByte().AsDuration() == time.Millisecond &&
+			p.GetTimeToLastRxByte() == nil,
+		"cluster": p.GetUpstreamCluster() == "c" && p.GetUpstreamRequestAttemptCount() == 2,
+		"metadata": p.GetMetadata().
+			GetFilterMetadata()["envoy.filters.http.rbac"].GetFields()["shadow"].GetStringValue() == "denied",
+		"state": len(p.GetFilterStateObjects()) == 2 && p.GetFilterStateObjects()["upstream_peer"] != nil &&
+			p.GetFilterStateObjects()["io.istio.peer_principal"] != nil,
+		"tags":     len(p.GetCustomTags()) == 1 && p.GetCustomTags()["team"] == "blue",
+		"log type": p.GetAccessLogType() == datav3.AccessLogType_DownstreamEnd,
 	} {
 		if !ok {
 			t.Errorf("%s is wrong in %v", name, e)
 		}
 	}
 	var peer structpb.Struct
-	if err := p.GetFilterStateObjects()["upstream_peer"].UnmarshalTo(&peer); err != nil || peer.Fields["workload"].GetStringValue() != "reviews-v1" {
+	if err := p.GetFilterStateObjects()["upstream_peer"].UnmarshalTo(&peer); err != nil ||
+		peer.Fields["workload"].GetStringValue() != "reviews-v1" {
 		t.Errorf("upstream_peer is %v, %v", &peer, err)
 	}
 	if got := c.tcpEntries[0].GetConnectionProperties(); got.GetReceivedBytes() != 11 || got.GetSentBytes() != 22 {
@@ -310,13 +339,18 @@ func TestOTLPLogsOverGRPC(t *testing.T) {
 		resource[a.GetKey()] = a.GetValue().GetStringValue()
 	}
 	for name, ok := range map[string]bool{
-		"body": rec.GetBody().GetStringValue() == "POST 503 -", "time": rec.GetTimeUnixNano() == uint64(r.Start.UnixNano()),
-		"trace":         len(rec.GetTraceId()) == 16 && len(rec.GetSpanId()) == 8,
-		"id of 64 bits": hex.EncodeToString(rl.GetScopeLogs()[0].GetLogRecords()[1].GetTraceId()) == "0000000000000000"+old.TraceID,
-		"path":          strings.Contains(attrs["path"], "/a\uFFFD") && strings.Contains(attrs["n"], "7") && strings.Contains(attrs["peer"], "reviews-v1"),
-		"state":         strings.Contains(attrs["upstream_peer"], "reviews-v1"),
-		"resource":      resource["log_name"] == "otel_envoy_accesslog" && resource["node_name"] == "waypoint~1" && resource["cluster_name"] == "waypoint.default" && resource["zone_name"] == "z1",
-		"headers":       len(c.headers.Get("x-tenant")) == 1 && c.headers.Get(":authority")[0] == "logs.default.svc:9000",
+		"body":  rec.GetBody().GetStringValue() == "POST 503 -",
+		"time":  rec.GetTimeUnixNano() == uint64(r.Start.UnixNano()),
+		"trace": len(rec.GetTraceId()) == 16 && len(rec.GetSpanId()) == 8,
+		"id of 64 bits": hex.EncodeToString(rl.GetScopeLogs()[0].GetLogRecords()[1].GetTraceId()) == "0000000000000000"+
+			old.TraceID,
+		"path": strings.Contains(attrs["path"], "/a\uFFFD") && strings.Contains(attrs["n"], "7") &&
+			strings.Contains(attrs["peer"], "reviews-v1"),
+		"state": strings.Contains(attrs["upstream_peer"], "reviews-v1"),
+		"resource": resource["log_name"] == "otel_envoy_accesslog" && resource["node_name"] == "waypoint~1" &&
+			resource["cluster_name"] == "waypoint.default" && resource["zone_name"] == "z1",
+		"headers": len(c.headers.Get("x-tenant")) == 1 &&
+			c.headers.Get(":authority")[0] == "logs.default.svc:9000",
 	} {
 		if !ok {
 			t.Errorf("%s is wrong in %v %v %v", name, rl, resource, c.headers)
@@ -336,20 +370,23 @@ func TestOTLPLogsOverHTTP(t *testing.T) {
 		if err == nil {
 			err = proto.Unmarshal(body, export)
 		}
-		if err != nil || r.Header.Get("Content-Type") != "application/x-protobuf" || r.URL.Path != "/v1/logs" || r.Header.Get("X-Tenant") != "blue" {
+		if err != nil || r.Header.Get("Content-Type") != "application/x-protobuf" || r.URL.Path != "/v1/logs" ||
+			r.Header.Get("X-Tenant") != "blue" {
 			t.Errorf("%s %v: %v", r.URL, r.Header, err)
 		}
 	}))
 	defer server.Close()
 	s := newTestServices(t, server.Listener.Addr().String(), ServiceOptions{})
-	logger := strings.NewReplacer(grpcServiceJSON+`,`, ``, `"body":`, `"http_service":{"http_uri":{"uri":"http://logs/v1/logs","cluster":"outbound|4318||logs.default.svc","timeout":"60s"},
+	logger := strings.NewReplacer(grpcServiceJSON+`,`, ``, `"body":`,
+		`"http_service":{"http_uri":{"uri":"http://logs/v1/logs","cluster":"outbound|4318||logs.default.svc","timeout":"60s"},
 		"request_headers_to_add":[{"header":{"key":"X-Tenant","value":"blue"}}]},
 		"resource_detectors":[{"name":"envoy.tracers.opentelemetry.resource_detectors.environment"}],"resource_attributes":{"values":[{"key":"own","value":{"string_value":"yes"}}]},
 		"custom_tags":[{"tag":"team","request_header":{"name":"x-team"}},{"tag":"none","request_header":{"name":"x-none"}},{"tag":"code","value":"%RESPONSE_CODE%"}],"body":`).Replace(otelLoggerJSON)
 	env := func(name string) (string, bool) {
 		return "service.version=7, tier=gold", name == "OTEL_RESOURCE_ATTRIBUTES"
 	}
-	logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, logger)}, Outputs{Services: s}, format.Options{Env: env})
+	logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, logger)}, Outputs{Services: s},
+		format.Options{Env: env})
 	if len(unsupported) > 0 {
 		t.Fatal(unsupported)
 	}
@@ -361,10 +398,14 @@ func TestOTLPLogsOverHTTP(t *testing.T) {
 	}
 	rl := export.GetResourceLogs()[0]
 	values := map[string]string{"body": rl.GetScopeLogs()[0].GetLogRecords()[0].GetBody().GetStringValue()}
-	for _, a := range append(rl.GetScopeLogs()[0].GetLogRecords()[0].GetAttributes(), rl.GetResource().GetAttributes()...) {
+	for _, a := range append(rl.GetScopeLogs()[0].GetLogRecords()[0].GetAttributes(),
+		rl.GetResource().GetAttributes()...) {
 		values[a.GetKey()] = a.GetValue().GetStringValue()
 	}
-	for key, want := range map[string]string{"body": "POST 503 -", "team": "blue", "code": "503", "none": "", "tier": "gold", "service.version": "7", "own": "yes", "node_name": "waypoint~1"} {
+	for key, want := range map[string]string{
+		"body": "POST 503 -", "team": "blue", "code": "503", "none": "", "tier": "gold", "service.version": "7",
+		"own": "yes", "node_name": "waypoint~1",
+	} {
 		if got := values[key]; got != want {
 			t.Errorf("%s is %q, want %q, in %v", key, got, want, values)
 		}
@@ -375,7 +416,8 @@ func TestOTLPLogsOverHTTP(t *testing.T) {
 func TestStalledServiceDoesNotBlock(t *testing.T) {
 	l, c := listenLoopback(t), &fakeCollector{stall: make(chan struct{})}
 	c.serveGRPC(t, l)
-	s := newTestServices(t, l.Addr().String(), ServiceOptions{Buffer: 64 << 10, Timeout: 100 * time.Millisecond, Keep: time.Second})
+	s := newTestServices(t, l.Addr().String(),
+		ServiceOptions{Buffer: 64 << 10, Timeout: 100 * time.Millisecond, Keep: time.Second})
 	logs := mustCompileLoggers(t, s, httpALSLoggerJSON)
 	r := sampleRecord()
 	const n = 1000
@@ -397,9 +439,13 @@ func TestStalledServiceDoesNotBlock(t *testing.T) {
 // The log says that entries wait for a service, and why, and how many are lost in the end, whatever its protocol.
 func TestDeliveryFailuresAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for name, logger := range map[string]string{"ALS": httpALSLoggerJSON, "OpenTelemetry": otelLoggerJSON, "OpenTelemetry over HTTP": otelHTTPLoggerJSON} {
+		for name, logger := range map[string]string{
+			"ALS": httpALSLoggerJSON, "OpenTelemetry": otelLoggerJSON, "OpenTelemetry over HTTP": otelHTTPLoggerJSON,
+		} {
 			out := &syncBuffer{}
-			s := newTestServices(t, "", ServiceOptions{Timeout: 200 * time.Millisecond, Keep: time.Second, Log: slog.New(slog.NewTextHandler(out, nil))})
+			s := newTestServices(t, "", ServiceOptions{
+				Timeout: 200 * time.Millisecond, Keep: time.Second, Log: slog.New(slog.NewTextHandler(out, nil)),
+			})
 			s.opts.Dial = func(string) (Dialer, error) {
 				return func(context.Context) (net.Conn, error) { return nil, syscall.ECONNREFUSED }, nil
 			}
@@ -407,10 +453,14 @@ func TestDeliveryFailuresAreLogged(t *testing.T) {
 			mustCompileLoggers(t, s, logger).Log(&r)
 			s.Close(t.Context())
 			wait, lost, _ := strings.Cut(out.String(), "\n")
-			if !strings.Contains(wait, `msg="failed to send log entries to the log service; retrying" service=logs.default.svc`) || !strings.Contains(wait, "connection refused") {
+			if !strings.Contains(wait,
+				`msg="failed to send log entries to the log service; retrying" service=logs.default.svc`) ||
+				!strings.Contains(wait, "connection refused") {
 				t.Errorf("%s: first %s", name, wait)
 			}
-			if !strings.Contains(lost, `msg="dropped log entries that could not be delivered to the log service" service=logs.default.svc`) || !strings.Contains(lost, "connection refused") ||
+			if !strings.Contains(lost,
+				`msg="dropped log entries that could not be delivered to the log service" service=logs.default.svc`) ||
+				!strings.Contains(lost, "connection refused") ||
 				!strings.HasSuffix(lost, " lost=1\n") || strings.Count(lost, "\n") != 1 {
 				t.Errorf("%s: then %s", name, lost)
 			}
@@ -420,7 +470,9 @@ func TestDeliveryFailuresAreLogged(t *testing.T) {
 
 // A service that is not there, or is busy, or dies, gets each entry when it is back.
 func TestEntriesDeliveredAfterServiceRecovers(t *testing.T) {
-	for name, logger := range map[string]string{"ALS": httpALSLoggerJSON, "OpenTelemetry": otelLoggerJSON, "OpenTelemetry over HTTP": otelHTTPLoggerJSON} {
+	for name, logger := range map[string]string{
+		"ALS": httpALSLoggerJSON, "OpenTelemetry": otelLoggerJSON, "OpenTelemetry over HTTP": otelHTTPLoggerJSON,
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var at atomic.Pointer[string] // nil while it is away: a port that was closed may be somebody else's by then
@@ -584,15 +636,23 @@ func TestIdleServiceConnectionIsClosed(t *testing.T) {
 func TestInvalidServiceConfigIsReported(t *testing.T) {
 	s := newTestServices(t, "127.0.0.1:1", ServiceOptions{})
 	for _, c := range []struct{ log, want string }{
-		{strings.Replace(httpALSLoggerJSON, "logs.default.svc", "x", 1), `common_config.grpc_service: envoy_grpc.cluster_name "outbound|9000||x": no such cluster`},
-		{strings.Replace(httpALSLoggerJSON, `"envoy_grpc":{"cluster_name":"outbound|9000||logs.default.svc"}`, `"google_grpc":{"target_uri":"x","stat_prefix":"x"}`, 1), "google_grpc is not supported"},
+		{
+			strings.Replace(httpALSLoggerJSON, "logs.default.svc", "x", 1),
+			`common_config.grpc_service: envoy_grpc.cluster_name "outbound|9000||x": no such cluster`,
+		},
+		{
+			strings.Replace(httpALSLoggerJSON, `"envoy_grpc":{"cluster_name":"outbound|9000||logs.default.svc"}`,
+				`"google_grpc":{"target_uri":"x","stat_prefix":"x"}`, 1), "google_grpc is not supported",
+		},
 		{strings.Replace(otelLoggerJSON, "%REQ(:PATH)%", "%NOPE%", 1), "log_format: operator %NOPE%"},
 	} {
-		if _, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, c.log)}, Outputs{Services: s}, format.Options{}); !strings.Contains(strings.Join(unsupported, "\n"), c.want) {
+		if _, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, c.log)}, Outputs{Services: s},
+			format.Options{}); !strings.Contains(strings.Join(unsupported, "\n"), c.want) {
 			t.Errorf("reported %q, want %q in it", unsupported, c.want)
 		}
 	}
-	if logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, httpALSLoggerJSON)}, Outputs{}, format.Options{}); len(unsupported) == 0 || !logs.Empty() {
+	if logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, httpALSLoggerJSON)}, Outputs{},
+		format.Options{}); len(unsupported) == 0 || !logs.Empty() {
 		t.Error("a log service without any way to it compiled")
 	}
 }

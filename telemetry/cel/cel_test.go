@@ -79,32 +79,54 @@ func sampleRecords(t testing.TB) map[string]*telemetry.Record {
 		"get": {
 			Start:    time.Date(2026, 11, 23, 9, 5, 7, 42123456, time.UTC),
 			Duration: telemetry.Took(12500 * time.Microsecond),
-			Protocol: telemetry.HTTP11, Method: "GET", Path: "/reviews/1?full=1&b=2", Authority: "reviews:8000", Scheme: "http",
+			Protocol: telemetry.HTTP11, Method: "GET", Path: "/reviews/1?full=1&b=2",
+			Authority: "reviews:8000", Scheme: "http",
 			RequestHeaders:   headerList{{":method", "GET"}, {"user-agent", "curl/8.5.0"}, {"x-team", "blue,green"}},
 			ResponseHeaders:  headerList{{"content-type", "application/json"}},
 			ResponseTrailers: headerList{{"x-sum", "abc"}},
-			RequestID:        "6d4a1f5e", ResponseCode: 200, ResponseCodeDetails: "via_upstream", BytesSent: 357, BytesReceived: 5,
-			DownstreamRemote: netip.MustParseAddrPort("10.244.0.5:41522"), DownstreamLocal: netip.MustParseAddrPort("10.96.0.10:8000"),
-			UpstreamHost: "10.244.1.7:8000", UpstreamAddress: netip.MustParseAddrPort("10.244.1.7:8000"), Attempts: 2, ConnectionID: 7,
-			UpstreamCluster: "inbound-vip|8000|http|reviews.default.svc.cluster.local", RouteName: "default", VirtualHost: "inbound", FilterChain: "c",
-			PeerPrincipal: "spiffe://cluster.local/ns/default/sa/curl", LocalPrincipal: "spiffe://cluster.local/ns/default/sa/waypoint",
-			Source:      &telemetry.Peer{Workload: "curl", Namespace: "default", App: "curl", Version: "v2", CanonicalService: "curl"},
+			RequestID:        "6d4a1f5e", ResponseCode: 200, ResponseCodeDetails: "via_upstream", BytesSent: 357,
+			BytesReceived:    5,
+			DownstreamRemote: netip.MustParseAddrPort("10.244.0.5:41522"),
+			DownstreamLocal:  netip.MustParseAddrPort("10.96.0.10:8000"),
+			UpstreamHost:     "10.244.1.7:8000",
+			UpstreamAddress:  netip.MustParseAddrPort("10.244.1.7:8000"), Attempts: 2,
+			ConnectionID:    7,
+			UpstreamCluster: "inbound-vip|8000|http|reviews.default.svc.cluster.local", RouteName: "default",
+			VirtualHost: "inbound", FilterChain: "c",
+			PeerPrincipal:  "spiffe://cluster.local/ns/default/sa/curl",
+			LocalPrincipal: "spiffe://cluster.local/ns/default/sa/waypoint",
+			Source: &telemetry.Peer{
+				Workload: "curl", Namespace: "default", App: "curl", Version: "v2", CanonicalService: "curl",
+			},
 			Destination: &telemetry.Peer{Workload: "reviews-v1", Region: "r1", Zone: "z1"},
 			FilterState: fakeFilterState{"my.key": "mine"},
 			Metadata: fakeMetadata{
-				"0envoy.filters.http.jwt_authn": mustNewStruct(t, map[string]any{"payload": map[string]any{"sub": "alice", "exp": 17, "aud": []any{"a", "b"}}}),
-				"1istio":                        mustNewStruct(t, map[string]any{"config": "/apis/reviews-route"}),
+				"0envoy.filters.http.jwt_authn": mustNewStruct(t, map[string]any{
+					"payload": map[string]any{"sub": "alice", "exp": 17, "aud": []any{"a", "b"}},
+				}),
+				"1istio": mustNewStruct(t, map[string]any{"config": "/apis/reviews-route"}),
 			},
-			Timing: telemetry.Timing{UpstreamFirstTx: telemetry.At(time.Millisecond), UpstreamLastRx: telemetry.At(11 * time.Millisecond)},
+			Timing: telemetry.Timing{
+				UpstreamFirstTx: telemetry.At(time.Millisecond), UpstreamLastRx: telemetry.At(11 * time.Millisecond),
+			},
 		},
 		"denied": {
-			Method: "POST", Path: "/admin", RequestHeaders: headerList{}, ResponseCode: 403, GRPC: true, GRPCStatus: telemetry.GRPC(7),
-			Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagFailedLocalHealthCheck),
+			Method: "POST", Path: "/admin", RequestHeaders: headerList{}, ResponseCode: 403, GRPC: true,
+			GRPCStatus: telemetry.GRPC(7),
+			Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure,
+				telemetry.FlagFailedLocalHealthCheck),
 		},
 		"tls": {
 			ResponseCode: 200, UpstreamHost: "10.244.1.7:8443", ResponseTrailers: headerList{{"grpc-status", "5"}},
-			Link: &telemetry.Link{TLS: &telemetry.TLS{State: &tls.ConnectionState{Version: tls.VersionTLS13, PeerCertificates: []*x509.Certificate{
-				{Raw: []byte("DER"), URIs: []*url.URL{{Scheme: "spiffe", Host: "td", Path: "/ns/a/sa/b"}}, DNSNames: []string{"b.a", "c.a"}}}}}},
+			Link: &telemetry.Link{
+				TLS: &telemetry.TLS{
+					State: &tls.ConnectionState{Version: tls.VersionTLS13, PeerCertificates: []*x509.Certificate{
+						{
+							Raw: []byte("DER"), URIs: []*url.URL{{Scheme: "spiffe", Host: "td", Path: "/ns/a/sa/b"}},
+							DNSNames: []string{"b.a", "c.a"},
+						}}},
+				},
+			},
 		},
 	}
 }
@@ -216,7 +238,10 @@ func TestProgramIsSafeForConcurrentUse(t *testing.T) {
 
 // Whatever the expression, neither Compile nor an evaluation panics.
 func FuzzCompile(f *testing.F) {
-	for _, s := range []string{"request.path", "1/0", "[1][2]", "request.headers.map(h, h + '!')", "timestamp('x')", "duration('1h') * 2", "'a'.matches('(')", "{'a': 1}.b", "request[1]", "filter_state['x'].y"} {
+	for _, s := range []string{
+		"request.path", "1/0", "[1][2]", "request.headers.map(h, h + '!')", "timestamp('x')", "duration('1h') * 2",
+		"'a'.matches('(')", "{'a': 1}.b", "request[1]", "filter_state['x'].y",
+	} {
 		f.Add(s)
 	}
 	env, recs := NewEnv(sampleNode(f)), sampleRecords(f)

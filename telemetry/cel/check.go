@@ -58,7 +58,8 @@ func (c *exprChecker) walk(e ast.Expr, locals []string) {
 			c.err = fmt.Errorf("unknown function %q", name)
 		}
 		if call.FunctionName() == operators.Index && len(call.Args()) == 2 && call.Args()[1].Kind() == ast.LiteralKind {
-			if name, ok := call.Args()[1].AsLiteral().(types.String); ok && c.checkAttribute(call.Args()[0], string(name), locals) {
+			if name, ok := call.Args()[1].AsLiteral().(types.String); ok &&
+				c.checkAttribute(call.Args()[0], string(name), locals) {
 				return
 			}
 		}
@@ -122,7 +123,8 @@ func isType(name string) bool {
 // isFunction knows the functions of the standard library, those of Envoy's, and the operators that the planner handles itself.
 func isFunction(name string) bool {
 	switch name {
-	case operators.LogicalAnd, operators.LogicalOr, operators.Conditional, operators.Equals, operators.NotEquals, operators.Index,
+	case operators.LogicalAnd, operators.LogicalOr, operators.Conditional, operators.Equals, operators.NotEquals,
+		operators.Index,
 		operators.NotStrictlyFalse, operators.In:
 		return true
 	}

@@ -36,7 +36,8 @@ func (e *Env) initOnce() error {
 	if e.interp != nil {
 		return nil
 	}
-	p, err := parser.NewParser(parser.Macros(parser.AllMacros...), parser.ExpressionSizeCodePointLimit(maxExpressionLength))
+	p, err := parser.NewParser(parser.Macros(parser.AllMacros...),
+		parser.ExpressionSizeCodePointLimit(maxExpressionLength))
 	if err != nil {
 		return err
 	}
@@ -80,13 +81,15 @@ func (e *Env) Compile(expression string) (p *Program, err error) {
 	parsed, issues := e.parser.Parse(common.NewTextSource(expression))
 	if list := issues.GetErrors(); len(list) > 0 {
 		first := list[0]
-		return nil, fmt.Errorf("CEL expression %q, column %d: %s", expression, first.Location.Column()+1, strings.TrimPrefix(first.Message, "Syntax error: "))
+		return nil, fmt.Errorf("CEL expression %q, column %d: %s", expression, first.Location.Column()+1,
+			strings.TrimPrefix(first.Message, "Syntax error: "))
 	}
 	names, err := checkExpr(parsed.Expr())
 	if err != nil {
 		return nil, fmt.Errorf("CEL expression %q: %w", expression, err)
 	}
-	plan, err := e.interp.NewInterpretable(parsed, interpreter.Optimize(), interpreter.CompileRegexConstants(e.regexOptimizations...))
+	plan, err := e.interp.NewInterpretable(parsed, interpreter.Optimize(),
+		interpreter.CompileRegexConstants(e.regexOptimizations...))
 	if err != nil {
 		return nil, fmt.Errorf("CEL expression %q: %w", expression, err)
 	}

@@ -21,7 +21,9 @@ var regexFunctions = map[string]func(re *regexp.Regexp, values []ref.Val) ref.Va
 		if len(values) != 3 || !ok {
 			return types.NoSuchOverloadErr()
 		}
-		return withSubmatches(re, values, func(group func(int) string) ref.Val { return expandRewrite(string(rewrite), re.NumSubexp(), group) })
+		return withSubmatches(re, values, func(group func(int) string) ref.Val {
+			return expandRewrite(string(rewrite), re.NumSubexp(), group)
+		})
 	},
 	// re.capture(text, expression) is the first group of an expression that all of the text fits.
 	"re.capture": func(re *regexp.Regexp, values []ref.Val) ref.Val {
@@ -112,14 +114,17 @@ func addRegexFunctions(d interpreter.Dispatcher) (optimizations []*interpreter.R
 			return nil, err
 		}
 		optimizations = append(optimizations, &interpreter.RegexOptimization{Function: name, RegexIndex: 1,
-			Factory: func(call interpreter.InterpretableCall, expression string) (interpreter.InterpretableCall, error) {
+			Factory: func(
+				call interpreter.InterpretableCall, expression string,
+			) (interpreter.InterpretableCall, error) {
 				re, err := compileRegex(name, expression)
 				if err != nil {
 					return nil, err
 				}
-				return interpreter.NewCall(call.ID(), call.Function(), call.OverloadID(), call.Args(), func(values ...ref.Val) ref.Val {
-					return apply(re, values)
-				}), nil
+				return interpreter.NewCall(call.ID(), call.Function(), call.OverloadID(), call.Args(),
+					func(values ...ref.Val) ref.Val {
+						return apply(re, values)
+					}), nil
 			}})
 	}
 	return optimizations, nil

@@ -267,10 +267,12 @@ func nodeMap(n *corev3.Node) lazyMap {
 	a := types.DefaultTypeAdapter
 	return lazyMap{staticMap{
 		"id": types.String(n.GetId()), "cluster": types.String(n.GetCluster()),
-		"metadata":        a.NativeToValue(structOrEmpty(n.GetMetadata())),
-		"locality":        localityMap(n.GetLocality().GetRegion(), n.GetLocality().GetZone(), n.GetLocality().GetSubZone()),
-		"user_agent_name": types.String(n.GetUserAgentName()), "user_agent_version": types.String(n.GetUserAgentVersion()),
-		"client_features": a.NativeToValue(n.GetClientFeatures()),
+		"metadata": a.NativeToValue(structOrEmpty(n.GetMetadata())),
+		"locality": localityMap(n.GetLocality().GetRegion(), n.GetLocality().GetZone(),
+			n.GetLocality().GetSubZone()),
+		"user_agent_name":    types.String(n.GetUserAgentName()),
+		"user_agent_version": types.String(n.GetUserAgentVersion()),
+		"client_features":    a.NativeToValue(n.GetClientFeatures()),
 	}}
 }
 

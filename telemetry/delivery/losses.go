@@ -54,7 +54,8 @@ func (l *Losses) Tell(accepted bool) {
 // End tells at once what has been lost since the last line. It is for a queue that ends; there may be more to tell.
 func (l *Losses) End() {
 	if l.lostCount > 0 {
-		l.Log.Warn("dropped "+l.What+" that could not be delivered to "+l.Where, "error", l.lastErr, "lost", l.lostCount)
+		l.Log.Warn("dropped "+l.What+" that could not be delivered to "+l.Where, "error", l.lastErr,
+			"lost", l.lostCount)
 		l.lastLossLog, l.failing, l.lostCount = time.Now(), true, 0
 	}
 }

@@ -21,10 +21,13 @@ func snapshotCounts(c *Counts) countsSnapshot {
 }
 
 // texts is a queue of texts, whose collector answers as it is told to.
-func newStringQueue(buffer, batch, message Load, counts *Counts, log *bytes.Buffer, send func(context.Context, []string) error) *Queue[string] {
+func newStringQueue(
+	buffer, batch, message Load, counts *Counts, log *bytes.Buffer, send func(context.Context, []string) error,
+) *Queue[string] {
 	return NewQueue(QueueOptions[string]{
-		Send: send, Close: func() {}, Size: func(s string) int { return len(s) }, Buffer: buffer, Batch: batch, Message: message,
-		Flush: time.Second, Idle: time.Minute, Timeout: time.Hour, Keep: time.Second, Counts: counts,
+		Send: send, Close: func() {}, Size: func(s string) int { return len(s) }, Buffer: buffer, Batch: batch,
+		Message: message,
+		Flush:   time.Second, Idle: time.Minute, Timeout: time.Hour, Keep: time.Second, Counts: counts,
 		Losses: Losses{Log: slog.New(slog.NewTextHandler(log, nil)), What: "spans", Where: "the trace collector"},
 	})
 }
@@ -47,7 +50,8 @@ func TestBufferIsReleasedForEveryOutcome(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var counts Counts
 				one := Load{1, 5}
-				q := newStringQueue(one, one, one, &counts, &bytes.Buffer{}, func(context.Context, []string) error { return c.sendErr })
+				q := newStringQueue(one, one, one, &counts, &bytes.Buffer{},
+					func(context.Context, []string) error { return c.sendErr })
 				for range 5 {
 					q.Put("GET /")
 					time.Sleep(5 * time.Second)
@@ -76,11 +80,12 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 				var counts Counts
 				var batches []int
 				var log bytes.Buffer
-				q := newStringQueue(Load{1000, 16 << 20}, Load{100, 2 << 20}, Load{500, 2 << 20}, &counts, &log, func(_ context.Context, batch []string) error {
-					time.Sleep(10 * time.Second)
-					batches = append(batches, len(batch))
-					return nil
-				})
+				q := newStringQueue(Load{1000, 16 << 20}, Load{100, 2 << 20}, Load{500, 2 << 20}, &counts, &log,
+					func(_ context.Context, batch []string) error {
+						time.Sleep(10 * time.Second)
+						batches = append(batches, len(batch))
+						return nil
+					})
 				for i := range 850 {
 					q.Put(c.text)
 					if i == 99 {
@@ -88,10 +93,14 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 					}
 				}
 				q.Stop(context.WithoutCancel(t.Context()))
-				if got := snapshotCounts(&counts); got != c.want || !slices.Equal(batches, c.batches) || q.totalLoad != (Load{}) {
-					t.Errorf("%+v in batches of %v, want %+v in %v; %+v is held", got, batches, c.want, c.batches, q.totalLoad)
+				if got := snapshotCounts(&counts); got != c.want || !slices.Equal(batches, c.batches) ||
+					q.totalLoad != (Load{}) {
+					t.Errorf("%+v in batches of %v, want %+v in %v; %+v is held", got, batches, c.want,
+						c.batches, q.totalLoad)
 				}
-				if n := strings.Count(log.String(), "the queue is full because the collector is not keeping up"); n > 1 || (n > 0) != (c.want.dropped > 0) {
+				if n := strings.Count(log.String(),
+					"the queue is full because the collector is not keeping up"); n > 1 ||
+					(n > 0) != (c.want.dropped > 0) {
 					t.Errorf("log: %s", &log)
 				}
 			})
@@ -105,8 +114,10 @@ func TestIdleQueueStopsAndRestarts(t *testing.T) {
 		closed, sent := 0, 0
 		any := Load{math.MaxInt, math.MaxInt}
 		q := NewQueue(QueueOptions[int]{
-			Send: func(_ context.Context, batch []int) error { sent += len(batch); return nil }, Close: func() { closed++ }, Size: func(int) int { return 1 },
-			Buffer: any, Batch: any, Message: any, Flush: time.Second, Idle: time.Minute, Timeout: time.Second, Losses: Losses{Log: slog.New(slog.DiscardHandler)},
+			Send:  func(_ context.Context, batch []int) error { sent += len(batch); return nil },
+			Close: func() { closed++ }, Size: func(int) int { return 1 },
+			Buffer: any, Batch: any, Message: any, Flush: time.Second, Idle: time.Minute, Timeout: time.Second,
+			Losses: Losses{Log: slog.New(slog.DiscardHandler)},
 		})
 		for i := range 3 {
 			q.Put(i)

@@ -23,7 +23,10 @@ func (c *scriptedCollector) export(ctx context.Context) error {
 }
 
 // run sends one batch, which came when the test began, by a clock that takes no time.
-func sendOneBatch(t *testing.T, s *Sender, respond func(context.Context, int) error, check func(t *testing.T, c *scriptedCollector, err error)) {
+func sendOneBatch(
+	t *testing.T, s *Sender, respond func(context.Context, int) error,
+	check func(t *testing.T, c *scriptedCollector, err error),
+) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := &scriptedCollector{start: time.Now(), respond: respond}
@@ -85,7 +88,8 @@ func TestSenderRespectsRetryAfter(t *testing.T) {
 			}
 			return nil
 		}, func(t *testing.T, c *scriptedCollector, err error) {
-			if len(c.attemptTimes) != attempts || (err == nil) != (attempts == 2) || attempts == 2 && c.attemptTimes[1] != after {
+			if len(c.attemptTimes) != attempts || (err == nil) != (attempts == 2) ||
+				attempts == 2 && c.attemptTimes[1] != after {
 				t.Errorf("%v: asked at %v, error %v", after, c.attemptTimes, err)
 			}
 		})
@@ -95,11 +99,12 @@ func TestSenderRespectsRetryAfter(t *testing.T) {
 // What is refused for good, or taken in part, is not sent again.
 func TestPermanentErrorIsNotRetried(t *testing.T) {
 	for _, response := range []error{errBusy, &Rejected{Items: 1, Why: "too old"}} {
-		sendOneBatch(t, &Sender{Timeout: time.Second}, func(context.Context, int) error { return response }, func(t *testing.T, c *scriptedCollector, err error) {
-			if len(c.attemptTimes) != 1 || !errors.Is(err, response) {
-				t.Errorf("%d attempts, error %v", len(c.attemptTimes), err)
-			}
-		})
+		sendOneBatch(t, &Sender{Timeout: time.Second}, func(context.Context, int) error { return response },
+			func(t *testing.T, c *scriptedCollector, err error) {
+				if len(c.attemptTimes) != 1 || !errors.Is(err, response) {
+					t.Errorf("%d attempts, error %v", len(c.attemptTimes), err)
+				}
+			})
 	}
 }
 

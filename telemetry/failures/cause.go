@@ -76,16 +76,25 @@ const NumCauses = int(numCauses)
 
 var causeNames = [NumCauses]string{
 	Unknown:    "unknown",
-	BadRequest: "bad_request", SlowClient: "slow_client", ServerFirst: "server_first", UpgradeRefused: "upgrade_refused", Overload: "overload",
-	TokenRefused: "token_refused", TokenKeysMissing: "token_keys_missing", AuthorizationService: "authorization_service",
-	AuthorizationLimit: "authorization_limit", RateLimited: "rate_limited", RateLimitService: "rate_limit_service", FaultInjected: "fault_injected",
-	NoService: "no_service", RefusedConfig: "refused_config", NoRoute: "no_route", NoMatch: "no_match", ConfiguredAnswer: "configured_answer",
-	NoDestination: "no_destination", NoEndpoints: "no_endpoints", EmptySubset: "empty_subset", EndpointsEjected: "endpoints_ejected",
-	Dropped: "dropped", CircuitBreaker: "circuit_breaker",
-	NameNotFound: "name_not_found", PortClosed: "port_closed", EndpointDown: "endpoint_down", EndpointUnreachable: "endpoint_unreachable",
-	EndpointDenied: "endpoint_denied", TLSName: "tls_name", TLSCertificate: "tls_certificate", TLSHandshake: "tls_handshake",
-	RouteTimeout: "route_timeout", TryTimeout: "try_timeout", IdleTimeout: "idle_timeout", DurationLimit: "duration_limit",
-	NoAnswer: "no_answer", EndpointReset: "endpoint_reset", CutOff: "cut_off", BadAnswer: "bad_answer", WrongProtocol: "wrong_protocol", EndpointError: "endpoint_error",
+	BadRequest: "bad_request", SlowClient: "slow_client", ServerFirst: "server_first",
+	UpgradeRefused: "upgrade_refused", Overload: "overload",
+	TokenRefused: "token_refused", TokenKeysMissing: "token_keys_missing",
+	AuthorizationService: "authorization_service",
+	AuthorizationLimit:   "authorization_limit", RateLimited: "rate_limited", RateLimitService: "rate_limit_service",
+	FaultInjected: "fault_injected",
+	NoService:     "no_service", RefusedConfig: "refused_config", NoRoute: "no_route", NoMatch: "no_match",
+	ConfiguredAnswer: "configured_answer",
+	NoDestination:    "no_destination", NoEndpoints: "no_endpoints", EmptySubset: "empty_subset",
+	EndpointsEjected: "endpoints_ejected",
+	Dropped:          "dropped", CircuitBreaker: "circuit_breaker",
+	NameNotFound: "name_not_found", PortClosed: "port_closed", EndpointDown: "endpoint_down",
+	EndpointUnreachable: "endpoint_unreachable",
+	EndpointDenied:      "endpoint_denied", TLSName: "tls_name", TLSCertificate: "tls_certificate",
+	TLSHandshake: "tls_handshake",
+	RouteTimeout: "route_timeout", TryTimeout: "try_timeout", IdleTimeout: "idle_timeout",
+	DurationLimit: "duration_limit",
+	NoAnswer:      "no_answer", EndpointReset: "endpoint_reset", CutOff: "cut_off", BadAnswer: "bad_answer",
+	WrongProtocol: "wrong_protocol", EndpointError: "endpoint_error",
 	FilterFailed: "filter_failed",
 }
 
@@ -153,15 +162,18 @@ func (c Cause) stage() failureStage {
 	switch c {
 	case BadRequest, SlowClient, ServerFirst, UpgradeRefused, Overload:
 		return stageClient
-	case TokenRefused, TokenKeysMissing, AuthorizationService, AuthorizationLimit, RateLimited, RateLimitService, FaultInjected, FilterFailed:
+	case TokenRefused, TokenKeysMissing, AuthorizationService, AuthorizationLimit, RateLimited, RateLimitService,
+		FaultInjected, FilterFailed:
 		return stageFilter
 	case NoService, RefusedConfig, NoRoute, NoMatch, ConfiguredAnswer:
 		return stageRoute
 	case NoDestination, NoEndpoints, EmptySubset, EndpointsEjected, Dropped, CircuitBreaker:
 		return stageService
-	case NameNotFound, PortClosed, EndpointDown, EndpointUnreachable, EndpointDenied, TLSName, TLSCertificate, TLSHandshake:
+	case NameNotFound, PortClosed, EndpointDown, EndpointUnreachable, EndpointDenied, TLSName,
+		TLSCertificate, TLSHandshake:
 		return stageConnect
-	case RouteTimeout, TryTimeout, IdleTimeout, DurationLimit, NoAnswer, EndpointReset, CutOff, BadAnswer, WrongProtocol, EndpointError:
+	case RouteTimeout, TryTimeout, IdleTimeout, DurationLimit, NoAnswer, EndpointReset, CutOff, BadAnswer,
+		WrongProtocol, EndpointError:
 		return stageResponse
 	}
 	return stageUnknown

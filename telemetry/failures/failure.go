@@ -167,7 +167,9 @@ func Clean(s string) string {
 // oneLine joins the lines of a text, such as the errors of errors.Join.
 func joinLines(s string) string {
 	var b strings.Builder
-	for line := range strings.FieldsFuncSeq(s[:min(len(s), 2*maxCleanBytes)], func(r rune) bool { return r == '\n' || r == '\r' }) {
+	for line := range strings.FieldsFuncSeq(s[:min(len(s), 2*maxCleanBytes)], func(r rune) bool {
+		return r == '\n' || r == '\r'
+	}) {
 		line = strings.TrimSpace(strings.ReplaceAll(line, "\t", " "))
 		switch text := b.String(); {
 		case line == "":

@@ -38,7 +38,8 @@ func (f *Failure) explain() (reason, hint string) {
 	case stageResponse:
 		return f.explainResponse()
 	}
-	return "the waypoint generated the response: " + f.detailOr("no details"), "Check the response code details in the access log."
+	return "the waypoint generated the response: " + f.detailOr("no details"),
+		"Check the response code details in the access log."
 }
 
 // describePhase returns the reason and the hint for a request that timed out in
@@ -50,14 +51,16 @@ func (f *Failure) describePhase() (reason, hint string) {
 	}
 	switch f.Phase {
 	case PhaseFaultDelay:
-		return fmt.Sprintf("%s; most of that time was a delay injected by %s", event, f.defaultIfEmpty("a route rule", f.ruleName())),
+		return fmt.Sprintf("%s; most of that time was a delay injected by %s", event,
+				f.defaultIfEmpty("a route rule", f.ruleName())),
 			fmt.Sprintf("Check fault.delay in %s.", f.defaultIfEmpty("the VirtualService", f.ruleName()))
 	case PhaseUpload:
 		return event + "; for most of that time, the client was still sending the request body",
 			"Check the client's upload speed, the size of the body, and the client's timeout."
 	}
 	return fmt.Sprintf("%s; most of that time passed before the request was sent to %s", event, f.Endpoint),
-		"Check the services that the waypoint calls first (external authorization, rate limiting and JWKS endpoints), and the time to connect to the endpoint."
+		"Check the services that the waypoint calls first (external authorization, rate limiting and JWKS " +
+			"endpoints), and the time to connect to the endpoint."
 }
 
 func (f *Failure) explainClient() (reason, hint string) {
@@ -69,11 +72,13 @@ func (f *Failure) explainClient() (reason, hint string) {
 		return "the client did not send its complete request" + f.timeLimitSuffix(),
 			fmt.Sprintf("Check the client, its network path to the waypoint, and %s.", f.timeoutSetting())
 	case ServerFirst:
-		return fmt.Sprintf("%s uses a server-first protocol but is treated as HTTP, so the client and the waypoint wait for each other", f.Service),
+		return fmt.Sprintf("%s uses a server-first protocol but is treated as HTTP, so the client and the waypoint "+
+				"wait for each other", f.Service),
 			fmt.Sprintf("Set %s to tcp.", f.protocolSetting())
 	case UpgradeRefused:
 		return fmt.Sprintf("%s does not allow the requested protocol upgrade: %s", f.Service, f.detailOr("CONNECT")),
-			fmt.Sprintf("Check the client. For WebSocket, check that the port of %s is declared as HTTP.", f.Service.nameWithoutPort())
+			fmt.Sprintf("Check the client. For WebSocket, check that the port of %s is declared as HTTP.",
+				f.Service.nameWithoutPort())
 	}
 	return "the waypoint does not have enough memory for the request",
 		"Check the waypoint pod's memory limit and the number of replicas."
@@ -84,16 +89,21 @@ func (f *Failure) explainFilter() (reason, hint string) {
 	switch f.Cause {
 	case TokenRefused:
 		return "the request's JWT was rejected: " + f.detailOr("it is not valid"),
-			fmt.Sprintf("Check that the client sends a valid, unexpired token. Also check the issuer, audiences and keys in %s.", authentication)
+			fmt.Sprintf("Check that the client sends a valid, unexpired token. Also check the issuer, audiences "+
+				"and keys in %s.", authentication)
 	case TokenKeysMissing:
 		return "the JWT cannot be verified because the issuer's keys are not available: " + f.detailOr("no response"),
-			fmt.Sprintf("Check that the JWKS endpoint is running and reachable. It is the jwksUri in %s, or the issuer if jwksUri is not set.", authentication)
+			fmt.Sprintf("Check that the JWKS endpoint is running and reachable. It is the jwksUri in %s, or the "+
+				"issuer if jwksUri is not set.", authentication)
 	case AuthorizationService:
 		return "the external authorization check failed: " + f.detailOr("no response"),
-			"Check that the authorization service is running. Also check the port and timeout of the CUSTOM policy's provider (extensionProviders in MeshConfig)."
+			"Check that the authorization service is running. Also check the port and timeout of the CUSTOM " +
+				"policy's provider (extensionProviders in MeshConfig)."
 	case AuthorizationLimit:
-		return fmt.Sprintf("the request body exceeds the %s bytes that can be sent to the authorization service", f.detailOr("number of")),
-			"Check includeRequestBodyInCheck of the CUSTOM policy's provider (extensionProviders in MeshConfig). Raise maxRequestBytes, or set allowPartialMessage to send only the start of the body."
+		return fmt.Sprintf("the request body exceeds the %s bytes that can be sent to the authorization service",
+				f.detailOr("number of")),
+			"Check includeRequestBodyInCheck of the CUSTOM policy's provider (extensionProviders in MeshConfig). " +
+				"Raise maxRequestBytes, or set allowPartialMessage to send only the start of the body."
 	case RateLimited:
 		if f.Said != "" {
 			return fmt.Sprintf("requests to %s exceed a rate limit: %s", f.Service, f.Said),
@@ -106,7 +116,8 @@ func (f *Failure) explainFilter() (reason, hint string) {
 			"Check that the rate limit service named in the EnvoyFilter is running."
 	case FilterFailed:
 		return f.detailOr("a filter failed"),
-			fmt.Sprintf("Check the waypoint's log and the WasmPlugin, TrafficExtension or EnvoyFilter that adds the filter to %s.", f.Service.nameWithoutPort())
+			fmt.Sprintf("Check the waypoint's log and the WasmPlugin, TrafficExtension or EnvoyFilter that adds "+
+				"the filter to %s.", f.Service.nameWithoutPort())
 	}
 	return f.defaultIfEmpty("a route rule", f.ruleName()) + " injected a fault into the request",
 		fmt.Sprintf("Check the fault settings in %s.", f.defaultIfEmpty("the VirtualService", f.ruleName()))
@@ -117,23 +128,30 @@ func (f *Failure) explainRoute() (reason, hint string) {
 	switch f.Cause {
 	case NoService:
 		if len(f.Has) > 0 {
-			return fmt.Sprintf("%s has no port %d on this waypoint; its ports are %s", service, f.Service.Port, formatList(f.Has)),
+			return fmt.Sprintf("%s has no port %d on this waypoint; its ports are %s", service, f.Service.Port,
+					formatList(f.Has)),
 				fmt.Sprintf("Check the port that the client uses and the ports in %s.", service)
 		}
 		return "the waypoint has no service at " + f.detailOr("this address"),
-			"Check that the istio.io/use-waypoint label of the Service or its namespace names this waypoint, and that the waypoint's istio.io/waypoint-for label covers this traffic (service, workload or all)."
+			"Check that the istio.io/use-waypoint label of the Service or its namespace names this waypoint, and " +
+				"that the waypoint's istio.io/waypoint-for label covers this traffic (service, workload or all)."
 	case RefusedConfig:
-		return fmt.Sprintf("the configuration of %s is invalid or unsupported: %s", f.Service, f.detailOr("no details")),
-			"Check the resource that sets it, usually an EnvoyFilter, DestinationRule or VirtualService. /census on the waypoint's admin port (15000) lists all unsupported configuration."
+		return fmt.Sprintf("the configuration of %s is invalid or unsupported: %s", f.Service,
+				f.detailOr("no details")),
+			"Check the resource that sets it, usually an EnvoyFilter, DestinationRule or VirtualService. /census " +
+				"on the waypoint's admin port (15000) lists all unsupported configuration."
 	case NoRoute:
 		if f.Rule.Name == "" {
 			return fmt.Sprintf("no route rule for %s matches the request", f.Service),
 				fmt.Sprintf("Check the VirtualServices and HTTPRoutes for %s.", service)
 		}
-		return fmt.Sprintf("no rule of %s matches the request path; the rules match %s", f.allRuleNames(), formatList(f.Has)),
-			fmt.Sprintf("Check the request path and the match conditions in %s. To catch all other requests, add a final rule without a match.", f.allRuleNames())
+		return fmt.Sprintf("no rule of %s matches the request path; the rules match %s", f.allRuleNames(),
+				formatList(f.Has)),
+			fmt.Sprintf("Check the request path and the match conditions in %s. To catch all other requests, add a "+
+				"final rule without a match.", f.allRuleNames())
 	case NoMatch:
-		return fmt.Sprintf("a rule of %s matches the request path, but not the method, headers or query parameters", route),
+		return fmt.Sprintf("a rule of %s matches the request path, but not the method, headers or query parameters",
+				route),
 			fmt.Sprintf("Compare the request with the match conditions in %s.", route)
 	}
 	if f.RedirectLoop {
@@ -141,13 +159,15 @@ func (f *Failure) explainRoute() (reason, hint string) {
 			fmt.Sprintf("Check the redirect in %s. Its target must not match a rule that redirects again.", route)
 	}
 	if f.Rule.Kind != kindVirtualService && f.Rule.Kind != "" && f.Status == 500 {
-		return route + " has no backend for the request", fmt.Sprintf("Check the backendRefs and their weights in %s.", route)
+		return route + " has no backend for the request",
+			fmt.Sprintf("Check the backendRefs and their weights in %s.", route)
 	}
 	if f.Said != "" { // a filter, which says so
 		return "the request was not forwarded: " + f.Said,
 			"Check the filter's log lines and the WasmPlugin, TrafficExtension or EnvoyFilter that adds it."
 	}
-	return fmt.Sprintf("%s is configured to respond with status %d", route, f.Status), fmt.Sprintf("Check directResponse in %s.", route)
+	return fmt.Sprintf("%s is configured to respond with status %d", route, f.Status),
+		fmt.Sprintf("Check directResponse in %s.", route)
 }
 
 func (f *Failure) explainService() (reason, hint string) {
@@ -167,19 +187,24 @@ func (f *Failure) explainService() (reason, hint string) {
 			fmt.Sprintf("Check the name, namespace and port of the destination in %s.", rule)
 	case NoEndpoints:
 		return fmt.Sprintf("%s has no endpoints: its selector matches no ready pod", f.Service),
-			fmt.Sprintf("Check that the selector of %s matches the pod labels and that the pods are ready. If targetPort is a name, check that the pods have a port with that name.", f.Service.nameWithoutPort())
+			fmt.Sprintf("Check that the selector of %s matches the pod labels and that the pods are ready. If "+
+				"targetPort is a name, check that the pods have a port with that name.", f.Service.nameWithoutPort())
 	case EmptySubset:
 		return subset + " has no endpoints: no ready pod has the subset's labels",
 			fmt.Sprintf("Compare the labels of subset %s in %s with the pod labels.", f.Subset, pool)
 	case EndpointsEjected:
-		return fmt.Sprintf("%s has no healthy endpoints: each endpoint (%d in total) was ejected after repeated failures or is shutting down", f.Service, f.Endpoints),
+		return fmt.Sprintf("%s has no healthy endpoints: each endpoint (%d in total) was ejected after repeated "+
+				"failures or is shutting down", f.Service, f.Endpoints),
 			fmt.Sprintf("Check the logs of the pods and outlierDetection in %s.", pool)
 	case Dropped:
-		return fmt.Sprintf("the waypoint is configured to drop a percentage of requests to %s (drop_overload)", f.Service),
+		return fmt.Sprintf("the waypoint is configured to drop a percentage of requests to %s (drop_overload)",
+				f.Service),
 			"Find the component that sets drop_overload; istiod does not set it by default."
 	}
-	return fmt.Sprintf("the circuit breaker for %s reached %s%s", f.Service, f.defaultIfEmpty("its limit", f.Setting), f.countLimitSuffix()),
-		fmt.Sprintf("Check the latency of the service. Also check %s in %s.", f.defaultIfEmpty("connectionPool", f.Setting), pool)
+	return fmt.Sprintf("the circuit breaker for %s reached %s%s", f.Service, f.defaultIfEmpty("its limit", f.Setting),
+			f.countLimitSuffix()),
+		fmt.Sprintf("Check the latency of the service. Also check %s in %s.",
+			f.defaultIfEmpty("connectionPool", f.Setting), pool)
 }
 
 func (f *Failure) explainConnect() (reason, hint string) {
@@ -190,27 +215,34 @@ func (f *Failure) explainConnect() (reason, hint string) {
 			"Check the host in the ServiceEntry and the DNS server of the waypoint's pod."
 	case PortClosed:
 		return fmt.Sprintf("nothing is listening on port %d of %s, the targetPort of %s", port, endpoint, service),
-			fmt.Sprintf("Check that the targetPort in %s (%d) is the container's port, and that the application is running and does not listen only on 127.0.0.1.", service.nameWithoutPort(), port)
+			fmt.Sprintf("Check that the targetPort in %s (%d) is the container's port, and that the application is "+
+				"running and does not listen only on 127.0.0.1.", service.nameWithoutPort(), port)
 	case EndpointDown:
 		if f.Seen.IsZero() {
-			return fmt.Sprintf("%s does not accept connections on port %d, although other endpoints of %s do", endpoint, port, service),
+			return fmt.Sprintf("%s does not accept connections on port %d, although other endpoints of %s do",
+					endpoint, port, service),
 				fmt.Sprintf("Check the logs of %s to see whether the application is running.", endpoint.shortName())
 		}
-		return fmt.Sprintf("%s no longer accepts connections on port %d, the targetPort of %s", endpoint, port, service), f.crashHint()
+		return fmt.Sprintf("%s no longer accepts connections on port %d, the targetPort of %s", endpoint, port,
+			service), f.crashHint()
 	case EndpointUnreachable:
-		return fmt.Sprintf("failed to connect to %s of %s%s: %s", endpoint, service, f.timeLimitSuffix(), f.detailOr("no response")), f.reachabilityHint()
+		return fmt.Sprintf("failed to connect to %s of %s%s: %s", endpoint, service, f.timeLimitSuffix(),
+			f.detailOr("no response")), f.reachabilityHint()
 	case EndpointDenied:
 		return fmt.Sprintf("the ztunnel of %s denied the waypoint's connection", endpoint),
-			"Check the PeerAuthentication and any AuthorizationPolicy whose selector matches the pod. ztunnel enforces those policies and sees the waypoint as the client."
+			"Check the PeerAuthentication and any AuthorizationPolicy whose selector matches the pod. ztunnel " +
+				"enforces those policies and sees the waypoint as the client."
 	case TLSName:
-		return fmt.Sprintf("the certificate of %s does not match the expected name: %s", endpoint, f.detailOr("no details")),
+		return fmt.Sprintf("the certificate of %s does not match the expected name: %s", endpoint,
+				f.detailOr("no details")),
 			fmt.Sprintf("Check tls.sni and tls.subjectAltNames in %s.", f.destinationRuleName())
 	case TLSCertificate:
 		return fmt.Sprintf("the certificate of %s was rejected: %s", endpoint, f.detailOr("it is not trusted")),
 			fmt.Sprintf("Check the certificate, and tls.caCertificates in %s.", f.destinationRuleName())
 	}
 	return fmt.Sprintf("the TLS handshake with %s failed: %s", endpoint, f.detailOr("no details")),
-		fmt.Sprintf("Check that port %d serves TLS. Also check tls.mode and the client certificate in %s.", port, f.destinationRuleName())
+		fmt.Sprintf("Check that port %d serves TLS. Also check tls.mode and the client certificate in %s.", port,
+			f.destinationRuleName())
 }
 
 func (f *Failure) explainResponse() (reason, hint string) {
@@ -225,24 +257,30 @@ func (f *Failure) explainResponse() (reason, hint string) {
 		default:
 			reason = fmt.Sprintf("%s did not respond", endpoint)
 		}
-		return reason + f.timeLimitSuffix() + f.settingSuffix(), fmt.Sprintf("Check %s for slow requests. Also check %s.", logs, f.timeoutSetting())
+		return reason + f.timeLimitSuffix() + f.settingSuffix(),
+			fmt.Sprintf("Check %s for slow requests. Also check %s.", logs, f.timeoutSetting())
 	case IdleTimeout:
-		return fmt.Sprintf("neither the client nor %s sent any data%s%s", endpoint, f.timeLimitSuffix(), f.settingSuffix()),
+		return fmt.Sprintf("neither the client nor %s sent any data%s%s", endpoint, f.timeLimitSuffix(),
+				f.settingSuffix()),
 			fmt.Sprintf("Check %s, and %s.", logs, f.timeoutSetting())
 	case DurationLimit:
 		if f.Setting == "drainDuration" {
 			return "the request or connection was closed because of a configuration change",
-				"Check recent changes to the Service's JWT rules, CUSTOM policies, scripts, plugins and TLS settings. Clients must reconnect after such a change."
+				"Check recent changes to the Service's JWT rules, CUSTOM policies, scripts, plugins and TLS " +
+					"settings. Clients must reconnect after such a change."
 		}
-		return "the request or connection did not complete" + f.timeLimitSuffix() + f.settingSuffix(), fmt.Sprintf("Check %s.", f.timeoutSetting())
+		return "the request or connection did not complete" + f.timeLimitSuffix() + f.settingSuffix(),
+			fmt.Sprintf("Check %s.", f.timeoutSetting())
 	case NoAnswer:
 		after := formatDuration(f.After)
 		switch {
 		case endpoint == (Endpoint{}):
 			return fmt.Sprintf("the client disconnected after %s, before the request was sent to an endpoint", after),
-				"Check the client's timeout and the services that the waypoint calls first: external authorization, rate limiting and JWKS endpoints."
+				"Check the client's timeout and the services that the waypoint calls first: external " +
+					"authorization, rate limiting and JWKS endpoints."
 		case !f.Sent:
-			return fmt.Sprintf("the client disconnected after %s, while the waypoint was connecting to %s", after, endpoint), f.reachabilityHint()
+			return fmt.Sprintf("the client disconnected after %s, while the waypoint was connecting to %s", after,
+				endpoint), f.reachabilityHint()
 		}
 		return fmt.Sprintf("the client disconnected after %s, before %s responded", after, endpoint),
 			fmt.Sprintf("Check %s for slow requests. Also check the client's timeout.", logs)
@@ -254,19 +292,22 @@ func (f *Failure) explainResponse() (reason, hint string) {
 		}
 		if f.ReusedConnection {
 			return fmt.Sprintf("%s closed a keep-alive connection just as the waypoint reused it", endpoint),
-				fmt.Sprintf("Set connectionPool.http.idleTimeout in %s below the application's keep-alive timeout. If the restart count of %s is rising, the application is crashing instead.",
+				fmt.Sprintf("Set connectionPool.http.idleTimeout in %s below the application's keep-alive timeout. "+
+					"If the restart count of %s is rising, the application is crashing instead.",
 					f.destinationRuleName(), endpoint.shortName())
 		}
 		hint = f.crashHint()
 		if f.Protocol != "" {
-			hint += fmt.Sprintf(" It has never responded to this waypoint, so also check that it serves %s, as declared by %s.", f.Protocol, f.protocolSetting())
+			hint += fmt.Sprintf(" It has never responded to this waypoint, so also check that it serves %s, as "+
+				"declared by %s.", f.Protocol, f.protocolSetting())
 		}
 		return fmt.Sprintf("%s closed the connection without responding", endpoint), hint
 	case CutOff:
 		return fmt.Sprintf("%s closed the connection before its response was complete", endpoint), f.crashHint()
 	case BadAnswer:
 		return fmt.Sprintf("invalid HTTP response from %s: %s", endpoint, f.detailOr("no details")),
-			fmt.Sprintf("Check that the port serves HTTP. Also check the port's name and appProtocol in %s, and %s.", f.Service.nameWithoutPort(), logs)
+			fmt.Sprintf("Check that the port serves HTTP. Also check the port's name and appProtocol in %s, and %s.",
+				f.Service.nameWithoutPort(), logs)
 	}
 	reason = fmt.Sprintf("the application in %s responded with %s", endpoint, f.applicationStatus())
 	if rule := f.defaultIfEmpty("the route", f.ruleName()); f.RewrittenPath != "" && f.Status == 404 {
@@ -278,13 +319,15 @@ func (f *Failure) explainResponse() (reason, hint string) {
 
 // checkCrash returns the hint for an application that may have exited.
 func (f *Failure) crashHint() string {
-	return fmt.Sprintf("Check the logs and restart count of %s to see whether the application crashed.", f.Endpoint.shortName())
+	return fmt.Sprintf("Check the logs and restart count of %s to see whether the application crashed.",
+		f.Endpoint.shortName())
 }
 
 // checkReachable returns the hint for an endpoint that the waypoint cannot
 // connect to.
 func (f *Failure) reachabilityHint() string {
-	return fmt.Sprintf("Check that %s and its node still exist, and that no NetworkPolicy blocks the waypoint (port 15008 for pods in the mesh).", f.Endpoint.shortName())
+	return fmt.Sprintf("Check that %s and its node still exist, and that no NetworkPolicy blocks the waypoint "+
+		"(port 15008 for pods in the mesh).", f.Endpoint.shortName())
 }
 
 // timeout names the time limit that was exceeded and where it is configured.
@@ -303,7 +346,8 @@ func (f *Failure) protocolSetting() string {
 func (f *Failure) explainWrongProtocol() (reason, hint string) {
 	switch f.Speaks {
 	case "TLS":
-		hint = fmt.Sprintf("Set %s to https. To keep HTTP routing and policies, add a DestinationRule with tls.mode SIMPLE instead.", f.protocolSetting())
+		hint = fmt.Sprintf("Set %s to https. To keep HTTP routing and policies, add a DestinationRule with "+
+			"tls.mode SIMPLE instead.", f.protocolSetting())
 	case "HTTP/1.1":
 		hint = fmt.Sprintf("Set %s to http.", f.protocolSetting())
 	default:

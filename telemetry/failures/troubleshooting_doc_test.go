@@ -68,7 +68,8 @@ func loggedMessagesByCause(t *testing.T) map[string]string {
 		t.Fatal("no fixtures", err)
 	}
 	const quoted = `("(?:[^"\\]|\\.)*")`
-	line := regexp.MustCompile(`(?m)^msg="(request|connection) failed" .* cause=(\w+) reason=` + quoted + ` look_at=` + quoted)
+	line := regexp.MustCompile(`(?m)^msg="(request|connection) failed" .* cause=(\w+) reason=` + quoted +
+		` look_at=` + quoted)
 	found := map[string]bool{} // true: of a request
 	for _, path := range fixtures {
 		text, err := os.ReadFile(path)

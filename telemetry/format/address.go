@@ -31,7 +31,9 @@ func addressOperator(form addressForm, get func(*record) netip.AddrPort) operato
 
 // masked is an …_ADDRESS_WITHOUT_PORT operator: with an argument the address is cut to so many bits, "10.1.0.0/16"; an argument that is
 // no number has no effect, as in Envoy. What is no IP address prints as it is, or as nothing if it is to be cut.
-func maskedAddressBuilder(get func(*record) netip.AddrPort, internal func(*record) string) func(token, Options) (operator, error) {
+func maskedAddressBuilder(
+	get func(*record) netip.AddrPort, internal func(*record) string,
+) func(token, Options) (operator, error) {
 	return func(p token, _ Options) (operator, error) {
 		bits := -1
 		if n, err := strconv.ParseInt(strings.TrimSpace(p.arg), 10, 32); err == nil && n >= 0 {
@@ -89,7 +91,9 @@ func upstreamLocalInternal(r *record) string {
 }
 
 // upstreamPort is the port of an address that may be one inside of Envoy: that has none, which is no value in JSON and empty text.
-func upstreamPortBuilder(get func(*record) netip.AddrPort, internal func(*record) string) func(token, Options) (compiledCommand, error) {
+func upstreamPortBuilder(
+	get func(*record) netip.AddrPort, internal func(*record) string,
+) func(token, Options) (compiledCommand, error) {
 	port := addressOperator(onlyPort, get)
 	in := func(k valueKind) operator {
 		return func(dst []byte, r *record) ([]byte, valueKind) {

@@ -239,7 +239,8 @@ func tokenize(s string, onStrayPercent func(error)) ([]token, error) {
 		}
 		p, n := parseCommand(s[i+1:])
 		if n == 0 {
-			err := fmt.Errorf("format %q: invalid operator at position %d (expected %%NAME%%, %%NAME(ARGUMENT)%% or %%NAME(ARGUMENT):LENGTH%%; write %%%% for a percent sign)", s, i)
+			err := fmt.Errorf("format %q: invalid operator at position %d (expected %%NAME%%, %%NAME(ARGUMENT)%% "+
+				"or %%NAME(ARGUMENT):LENGTH%%; write %%%% for a percent sign)", s, i)
 			if onStrayPercent == nil {
 				return nil, err
 			}
@@ -273,7 +274,8 @@ func parseCommand(s string) (token, int) {
 			}
 			if length, m := parseLengthSuffix(s[end+1:]); m > 0 {
 				total := end + 1 + m
-				return token{text: s[:total-1], command: s[:n], arg: s[n+1 : end], hasArg: end > n+1, maxLen: length}, total
+				return token{text: s[:total-1], command: s[:n], arg: s[n+1 : end], hasArg: end > n+1, maxLen: length},
+					total
 			}
 		}
 		return token{}, 0

@@ -31,8 +31,10 @@ type fakeMetadata struct{}
 
 func (fakeMetadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
 	all := map[telemetry.MetadataSource]map[string]any{
-		telemetry.MetadataRequest: {"envoy.filters.http.jwt_authn": map[string]any{"payload": map[string]any{"sub": "alice", "exp": 17}}},
-		telemetry.MetadataRoute:   {"istio": map[string]any{"config": "reviews-route"}},
+		telemetry.MetadataRequest: {
+			"envoy.filters.http.jwt_authn": map[string]any{"payload": map[string]any{"sub": "alice", "exp": 17}},
+		},
+		telemetry.MetadataRoute: {"istio": map[string]any{"config": "reviews-route"}},
 	}
 	var v any = all[source]
 	for _, k := range append([]string{namespace}, path...) {
@@ -60,22 +62,30 @@ var sampleRecords = map[string]*telemetry.Record{
 		ResponseTrailers: headerMap{"x-sum": "abc"},
 		RequestID:        "6d4a1f5e-0b1c-9f3a-8f7e-1c2b3a4d5e6f",
 		ResponseCode:     200, ResponseCodeDetails: "via_upstream", BytesSent: 357,
-		DownstreamRemote: netip.MustParseAddrPort("10.244.0.5:41522"), DownstreamLocal: netip.MustParseAddrPort("10.96.0.10:8000"),
-		UpstreamHost: "envoy://connect_originate/10.244.1.7:8000", UpstreamAddress: netip.MustParseAddrPort("10.244.1.7:8000"),
-		Link:            &telemetry.Link{ID: 7, LocalText: "envoy://internal_client_address/"},
-		UpstreamCluster: "inbound-vip|8000|http|reviews.default.svc.cluster.local", RouteName: "default",
+		DownstreamRemote: netip.MustParseAddrPort("10.244.0.5:41522"),
+		DownstreamLocal:  netip.MustParseAddrPort("10.96.0.10:8000"),
+		UpstreamHost:     "envoy://connect_originate/10.244.1.7:8000",
+		UpstreamAddress:  netip.MustParseAddrPort("10.244.1.7:8000"),
+		Link:             &telemetry.Link{ID: 7, LocalText: "envoy://internal_client_address/"},
+		UpstreamCluster:  "inbound-vip|8000|http|reviews.default.svc.cluster.local", RouteName: "default",
 		PeerPrincipal: "spiffe://cluster.local/ns/default/sa/curl",
 		Source:        &telemetry.Peer{Workload: "curl"},
 		Destination:   &telemetry.Peer{Workload: "reviews-v1", Namespace: "default", CanonicalService: "reviews"},
-		FilterState:   fakeFilterState{"my.key": "mine", "envoy.filters.listener.original_dst.local_ip": "10.96.0.10:8000"}, Metadata: fakeMetadata{},
+		FilterState: fakeFilterState{
+			"my.key": "mine", "envoy.filters.listener.original_dst.local_ip": "10.96.0.10:8000",
+		}, Metadata: fakeMetadata{},
 		EarlierHosts: "10.244.1.8:8000,",
 		Timing: telemetry.Timing{
-			DownstreamLastRx: telemetry.At(0), UpstreamFirstTx: telemetry.At(900 * time.Microsecond), UpstreamLastTx: telemetry.At(2 * time.Millisecond),
-			UpstreamFirstRx: telemetry.At(10500 * time.Microsecond), DownstreamLastTx: telemetry.At(12900 * time.Microsecond),
+			DownstreamLastRx: telemetry.At(0), UpstreamFirstTx: telemetry.At(900 * time.Microsecond),
+			UpstreamLastTx:   telemetry.At(2 * time.Millisecond),
+			UpstreamFirstRx:  telemetry.At(10500 * time.Microsecond),
+			DownstreamLastTx: telemetry.At(12900 * time.Microsecond),
 		},
 	},
 	"failed": {
-		ResponseCode: 503, Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded),
+		ResponseCode: 503,
+		Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure,
+			telemetry.FlagUpstreamRetryLimitExceeded),
 		ResponseCodeDetails:            "upstream_reset_before_response_started{connection refused}",
 		UpstreamTransportFailureReason: "delayed connect error: 111",
 		ConnectionTerminationDetails:   "rbac_access_denied_matched_policy[none]",
@@ -183,18 +193,35 @@ func TestJSONFormatOutput(t *testing.T) {
 		name, record, format, want string
 		omit                       bool
 	}{
-		{"istio's default", "get", istioDefaultJSONFormat, `{"authority":"reviews:8000","bytes_received":0,"bytes_sent":357,"connection_termination_details":null,"downstream_local_address":"10.96.0.10:8000","downstream_remote_address":"10.244.0.5:41522","duration":12,"method":"GET","path":"/reviews/1?full=1","protocol":"HTTP/1.1","request_id":"6d4a1f5e-0b1c-9f3a-8f7e-1c2b3a4d5e6f","requested_server_name":null,"response_code":200,"response_code_details":"via_upstream","response_flags":"-","route_name":"default","start_time":"2026-11-23T09:05:07.042Z","upstream_cluster":"inbound-vip|8000|http|reviews.default.svc.cluster.local","upstream_host":"envoy://connect_originate/10.244.1.7:8000","upstream_local_address":"envoy://internal_client_address/","upstream_service_time":"11","upstream_transport_failure_reason":null,"user_agent":"curl/8.5.0","x_forwarded_for":null}`, false},
-		{"mixed and constant", "get", `{"b":"%REQ(:METHOD)% %REQ(NONE)%","a":{"n":1.5,"t":true,"z":null,"l":["x","%RESPONSE_CODE%","%REQ(NONE)%"]}}`,
-			`{"a":{"l":["x",200,null],"n":1.5,"t":true,"z":null},"b":"GET -"}`, false},
-		{"omit empty", "get", `{"a":{"x":"%REQ(NONE)%"},"b":"%REQ(:METHOD)%%REQ(NONE)%","c":["%REQ(NONE)%"],"d":"%REQ(NONE)%"}`,
+		{
+			"istio's default", "get", istioDefaultJSONFormat,
+			`{"authority":"reviews:8000","bytes_received":0,"bytes_sent":357,"connection_termination_details":null,"downstream_local_address":"10.96.0.10:8000","downstream_remote_address":"10.244.0.5:41522","duration":12,"method":"GET","path":"/reviews/1?full=1","protocol":"HTTP/1.1","request_id":"6d4a1f5e-0b1c-9f3a-8f7e-1c2b3a4d5e6f","requested_server_name":null,"response_code":200,"response_code_details":"via_upstream","response_flags":"-","route_name":"default","start_time":"2026-11-23T09:05:07.042Z","upstream_cluster":"inbound-vip|8000|http|reviews.default.svc.cluster.local","upstream_host":"envoy://connect_originate/10.244.1.7:8000","upstream_local_address":"envoy://internal_client_address/","upstream_service_time":"11","upstream_transport_failure_reason":null,"user_agent":"curl/8.5.0","x_forwarded_for":null}`, false,
+		},
+		{
+			"mixed and constant", "get",
+			`{"b":"%REQ(:METHOD)% %REQ(NONE)%","a":{"n":1.5,"t":true,"z":null,"l":["x","%RESPONSE_CODE%","%REQ(NONE)%"]}}`,
+			`{"a":{"l":["x",200,null],"n":1.5,"t":true,"z":null},"b":"GET -"}`, false,
+		},
+		{"omit empty", "get",
+			`{"a":{"x":"%REQ(NONE)%"},"b":"%REQ(:METHOD)%%REQ(NONE)%","c":["%REQ(NONE)%"],"d":"%REQ(NONE)%"}`,
 			`{"b":"GET","c":[]}`, true},
 		{"all omitted", "empty", `{"d":"%REQ(NONE)%"}`, `{}`, true},
-		{"metadata keeps its type", "get", `{"jwt":"%DYNAMIC_METADATA(envoy.filters.http.jwt_authn:payload)%"}`, `{"jwt":{"exp":17,"sub":"alice"}}`, false},
-		{"CEL is text, TYPED_CEL keeps its type", "get", `{"a":"%CEL(response.code)%","b":"%TYPED_CEL(response.code)%","c":"%TYPED_CEL(request.method)%","d":"%TYPED_CEL(metadata.filter_metadata['envoy.filters.http.jwt_authn'])%","e":"%CEL(request.pith)%"}`,
-			`{"a":"200","b":200,"c":"GET","d":{"payload":{"exp":17,"sub":"alice"}},"e":null}`, false},
-		{"the length is not counted in structured values", "get", `{"m":"%DYNAMIC_METADATA(envoy.filters.http.jwt_authn:payload):3%","s":"%DYNAMIC_METADATA(envoy.filters.http.jwt_authn:payload:sub):3%","t":"%REQ(:path):3%","e":"%ENVIRONMENT(NONE)%","d":"%COMMON_DURATION(US_TX_BEG:US_RX_BEG)%"}`,
+		{
+			"metadata keeps its type", "get", `{"jwt":"%DYNAMIC_METADATA(envoy.filters.http.jwt_authn:payload)%"}`,
+			`{"jwt":{"exp":17,"sub":"alice"}}`, false,
+		},
+		{
+			"CEL is text, TYPED_CEL keeps its type", "get",
+			`{"a":"%CEL(response.code)%","b":"%TYPED_CEL(response.code)%","c":"%TYPED_CEL(request.method)%","d":"%TYPED_CEL(metadata.filter_metadata['envoy.filters.http.jwt_authn'])%","e":"%CEL(request.pith)%"}`,
+			`{"a":"200","b":200,"c":"GET","d":{"payload":{"exp":17,"sub":"alice"}},"e":null}`, false,
+		},
+		{"the length is not counted in structured values", "get",
+			`{"m":"%DYNAMIC_METADATA(envoy.filters.http.jwt_authn:payload):3%","s":"%DYNAMIC_METADATA(envoy.filters.http.jwt_authn:payload:sub):3%","t":"%REQ(:path):3%","e":"%ENVIRONMENT(NONE)%","d":"%COMMON_DURATION(US_TX_BEG:US_RX_BEG)%"}`,
 			`{"d":9,"e":"-","m":{"exp":17,"sub":"alice"},"s":"ali","t":"/re"}`, false},
-		{"hostile path", "nasty", `{"p\"":"%REQ(:PATH)%","m":"%REQ(:METHOD)%x"}`, `{"m":"GETx","p\"":"/\u0022\u005c\u000a\u0001\u007f\u00ff \u00c3\u00a9"}`, false},
+		{
+			"hostile path", "nasty", `{"p\"":"%REQ(:PATH)%","m":"%REQ(:METHOD)%x"}`,
+			`{"m":"GETx","p\"":"/\u0022\u005c\u000a\u0001\u007f\u00ff \u00c3\u00a9"}`, false,
+		},
 	} {
 		got := string(mustCompileJSON(t, c.format, c.omit).Append(nil, sampleRecords[c.record]))
 		if got != c.want {
@@ -208,7 +235,8 @@ func TestJSONFormatOutput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := CompileJSON(s, testOptions); err == nil || !strings.Contains(err.Error(), `"key"`) || !strings.Contains(err.Error(), "NOPE") {
+	if _, err := CompileJSON(s, testOptions); err == nil || !strings.Contains(err.Error(), `"key"`) ||
+		!strings.Contains(err.Error(), "NOPE") {
 		t.Errorf("error is %v, want key and operator in it", err)
 	}
 }
@@ -234,7 +262,8 @@ func TestValueReportsAbsence(t *testing.T) {
 
 // Text and JSON lines of the default formats do not allocate once the buffer is large enough.
 func TestAppendDoesNotAllocate(t *testing.T) {
-	f, err := Compile("[%START_TIME%] %REQ(:METHOD)% %REQ(USER-AGENT)% %RESPONSE_CODE% %RESPONSE_FLAGS% %DURATION% %DOWNSTREAM_REMOTE_ADDRESS% %UPSTREAM_HOST%\n", testOptions)
+	f, err := Compile("[%START_TIME%] %REQ(:METHOD)% %REQ(USER-AGENT)% %RESPONSE_CODE% %RESPONSE_FLAGS% %DURATION% "+
+		"%DOWNSTREAM_REMOTE_ADDRESS% %UPSTREAM_HOST%\n", testOptions)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -250,7 +279,9 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 
 // Whatever the format, Compile does not panic, and what it accepts prints valid JSON.
 func FuzzCompile(f *testing.F) {
-	for _, s := range []string{"%REQ(:PATH):3%", "%START_TIME(%s.%3f)%", "%%", "%A", "%FILTER_STATE(a:FIELD:b):2%", "%DYNAMIC_METADATA(a:b)%"} {
+	for _, s := range []string{
+		"%REQ(:PATH):3%", "%START_TIME(%s.%3f)%", "%%", "%A", "%FILTER_STATE(a:FIELD:b):2%", "%DYNAMIC_METADATA(a:b)%",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
@@ -272,7 +303,8 @@ func FuzzRequest(f *testing.F) {
 	f.Add("\xff?%00=%0a", "\"\\\n", "")
 	var formats []*Format
 	for _, s := range []string{
-		"%REQ(:PATH)% %REQ(X-FORWARDED-FOR):10%", "%QUERY_PARAM(x)%", "%QUERY_PARAMS(DECODED)%", "%PATH(NQ)%", "%REQ(USER-AGENT)%", "%REQUESTED_SERVER_NAME(HOST_FIRST)%",
+		"%REQ(:PATH)% %REQ(X-FORWARDED-FOR):10%", "%QUERY_PARAM(x)%", "%QUERY_PARAMS(DECODED)%", "%PATH(NQ)%",
+		"%REQ(USER-AGENT)%", "%REQUESTED_SERVER_NAME(HOST_FIRST)%",
 	} {
 		c, err := Compile(s, testOptions)
 		if err != nil {
@@ -281,7 +313,9 @@ func FuzzRequest(f *testing.F) {
 		formats = append(formats, c)
 	}
 	f.Fuzz(func(t *testing.T, path, agent, forwarded string) {
-		r := &record{Path: path, Authority: agent, RequestHeaders: headerMap{"user-agent": agent, "x-forwarded-for": forwarded}}
+		r := &record{
+			Path: path, Authority: agent, RequestHeaders: headerMap{"user-agent": agent, "x-forwarded-for": forwarded},
+		}
 		for i, c := range formats {
 			if out, _ := c.appendJSON(nil, r); !json.Valid(out) {
 				t.Errorf("format %d gives %q, which is not JSON", i, out)
@@ -292,11 +326,12 @@ func FuzzRequest(f *testing.F) {
 
 // The line that istiod configures by default.
 func BenchmarkText(b *testing.B) {
-	f, err := Compile(`[%START_TIME%] "%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PATH?:PATH)% %PROTOCOL%" %RESPONSE_CODE% %RESPONSE_FLAGS% `+
-		`%RESPONSE_CODE_DETAILS% %CONNECTION_TERMINATION_DETAILS% "%UPSTREAM_TRANSPORT_FAILURE_REASON%" %BYTES_RECEIVED% %BYTES_SENT% `+
-		`%DURATION% %RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)% "%REQ(X-FORWARDED-FOR)%" "%REQ(USER-AGENT)%" "%REQ(X-REQUEST-ID)%" `+
-		`"%REQ(:AUTHORITY)%" "%UPSTREAM_HOST%" %UPSTREAM_CLUSTER_RAW% %UPSTREAM_LOCAL_ADDRESS% %DOWNSTREAM_LOCAL_ADDRESS% `+
-		`%DOWNSTREAM_REMOTE_ADDRESS% %REQUESTED_SERVER_NAME% %ROUTE_NAME%`+"\n", testOptions)
+	f, err := Compile(
+		`[%START_TIME%] "%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PATH?:PATH)% %PROTOCOL%" %RESPONSE_CODE% %RESPONSE_FLAGS% `+
+			`%RESPONSE_CODE_DETAILS% %CONNECTION_TERMINATION_DETAILS% "%UPSTREAM_TRANSPORT_FAILURE_REASON%" %BYTES_RECEIVED% %BYTES_SENT% `+
+			`%DURATION% %RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)% "%REQ(X-FORWARDED-FOR)%" "%REQ(USER-AGENT)%" "%REQ(X-REQUEST-ID)%" `+
+			`"%REQ(:AUTHORITY)%" "%UPSTREAM_HOST%" %UPSTREAM_CLUSTER_RAW% %UPSTREAM_LOCAL_ADDRESS% %DOWNSTREAM_LOCAL_ADDRESS% `+
+			`%DOWNSTREAM_REMOTE_ADDRESS% %REQUESTED_SERVER_NAME% %ROUTE_NAME%`+"\n", testOptions)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -311,7 +346,8 @@ func BenchmarkText(b *testing.B) {
 // In a log one mistake costs one column: what is around it is printed.
 func TestPartialSkipsInvalidOperators(t *testing.T) {
 	var notes []string
-	f, err := Compile(`100% of %REQ(:METHOD)% [%NO_SUCH%] %req(:path)% %REQ% %PROTOCOL%%%%`, Options{Partial: true, Report: func(n string) { notes = append(notes, n) }})
+	f, err := Compile(`100% of %REQ(:METHOD)% [%NO_SUCH%] %req(:path)% %REQ% %PROTOCOL%%%%`,
+		Options{Partial: true, Report: func(n string) { notes = append(notes, n) }})
 	if err != nil {
 		t.Fatal(err)
 	}

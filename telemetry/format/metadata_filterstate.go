@@ -33,7 +33,8 @@ func compileMetadata(p token, o Options) (operator, error) {
 		if o.Report == nil {
 			return nil, fmt.Errorf("metadata of type %s is not supported", name)
 		}
-		o.Report("%METADATA(" + p.arg + ")%: metadata of type " + name + " is not supported, so the operator prints nothing")
+		o.Report("%METADATA(" + p.arg + ")%: metadata of type " + name +
+			" is not supported, so the operator prints nothing")
 	}
 	return compileMetadataPath(source, rest, o)
 }
@@ -45,7 +46,8 @@ func compileMetadataPath(source telemetry.MetadataSource, arg string, o Options)
 		return nil, errors.New("the operator requires a metadata namespace in parentheses")
 	}
 	namespace, path := path[0], path[1:]
-	if source == telemetry.MetadataRequest && namespace == telemetry.AuthzNamespace && (len(path) == 0 || path[0] == "reason") {
+	if source == telemetry.MetadataRequest && namespace == telemetry.AuthzNamespace &&
+		(len(path) == 0 || path[0] == "reason") {
 		o.requestDetails(telemetry.WantReasons)
 	}
 	return func(dst []byte, r *record) ([]byte, valueKind) {

@@ -35,7 +35,9 @@ func (v stringGetter) appendTo(dst []byte, r *record) ([]byte, valueKind) {
 }
 
 func (v stringGetter) toCommand(max int) compiledCommand {
-	b := compiledCommand{textOp: truncateOperator(v.appendTo, max, false), jsonOp: truncateOperator(v.appendTo, max, true)}
+	b := compiledCommand{
+		textOp: truncateOperator(v.appendTo, max, false), jsonOp: truncateOperator(v.appendTo, max, true),
+	}
 	if max < 0 {
 		b.getString = v
 	}
@@ -51,10 +53,15 @@ var dualFormCommands = map[string]func(token, Options) (compiledCommand, error){
 	"FILTER_STATE": func(p token, o Options) (compiledCommand, error) {
 		op, err := compileFilterState(p, o)
 		if err == nil && (p.arg == telemetry.GRPCStatsKey || p.arg == telemetry.GRPCStatsKey+":TYPED") {
-			return compiledCommand{textOp: truncateOperator(grpcStatsOperator("requestMessageCount", "responseMessageCount"), p.maxLen, false),
-				jsonOp: grpcStatsOperator("request_message_count", "response_message_count")}, nil
+			return compiledCommand{
+				textOp: truncateOperator(grpcStatsOperator("requestMessageCount", "responseMessageCount"),
+					p.maxLen, false),
+				jsonOp: grpcStatsOperator("request_message_count", "response_message_count"),
+			}, nil
 		}
-		return compiledCommand{textOp: truncateOperator(op, p.maxLen, false), jsonOp: truncateOperator(op, p.maxLen, true)}, err
+		return compiledCommand{
+			textOp: truncateOperator(op, p.maxLen, false), jsonOp: truncateOperator(op, p.maxLen, true),
+		}, err
 	},
 	"TYPED_CEL": func(p token, o Options) (compiledCommand, error) {
 		plain, err := compileCEL(p, o, false)
@@ -63,7 +70,9 @@ var dualFormCommands = map[string]func(token, Options) (compiledCommand, error){
 		}
 		o.Report = func(string) {} // the same notes again
 		typed, err := compileCEL(p, o, true)
-		return compiledCommand{textOp: truncateOperator(plain, p.maxLen, false), jsonOp: truncateOperator(typed, p.maxLen, true)}, err
+		return compiledCommand{
+			textOp: truncateOperator(plain, p.maxLen, false), jsonOp: truncateOperator(typed, p.maxLen, true),
+		}, err
 	},
 }
 
@@ -74,7 +83,9 @@ func compileCommand(p token, o Options) (compiledCommand, error) {
 		return b(p, o)
 	}
 	if headerOf := headerCommands[p.command]; headerOf != nil {
-		v, err := compileHeaderGetter(p, func(name string) stringGetter { return headerOf(name, o.newHeaderLookup(name)) })
+		v, err := compileHeaderGetter(p, func(name string) stringGetter {
+			return headerOf(name, o.newHeaderLookup(name))
+		})
 		if err != nil {
 			return compiledCommand{}, err
 		}
@@ -107,13 +118,17 @@ func compileCommand(p token, o Options) (compiledCommand, error) {
 	} else {
 		return compiledCommand{}, fmt.Errorf("%s is unknown or not supported; remove it from the format", p.command)
 	}
-	return compiledCommand{textOp: truncateOperator(op, p.maxLen, false), jsonOp: truncateOperator(op, p.maxLen, true)}, nil
+	return compiledCommand{textOp: truncateOperator(op, p.maxLen, false), jsonOp: truncateOperator(op, p.maxLen, true)},
+		nil
 }
 
 // Operators are the names of all operators, sorted, those that print nothing here included.
 func Operators() []string {
 	all := []string{"COALESCE"}
-	for _, names := range []iter.Seq[string]{maps.Keys(dualFormCommands), maps.Keys(headerCommands), maps.Keys(recordFieldCommands), maps.Keys(noArgOperators), maps.Keys(operatorBuilders), maps.Keys(unsupportedCommands)} {
+	for _, names := range []iter.Seq[string]{
+		maps.Keys(dualFormCommands), maps.Keys(headerCommands), maps.Keys(recordFieldCommands),
+		maps.Keys(noArgOperators), maps.Keys(operatorBuilders), maps.Keys(unsupportedCommands),
+	} {
 		all = slices.AppendSeq(all, names)
 	}
 	slices.Sort(all)
@@ -184,17 +199,19 @@ func appendUint(dst []byte, v uint64) []byte {
 
 // fields are the commands without an argument whose value is a text in the record; empty is absent.
 var recordFieldCommands = map[string]stringGetter{
-	"PROTOCOL":                       func(r *record) (string, bool) { return nonEmpty(string(r.Protocol)) },
-	"UPSTREAM_PROTOCOL":              func(r *record) (string, bool) { return nonEmpty(string(r.UpstreamProtocol)) },
-	"TRACE_ID":                       func(r *record) (string, bool) { return nonEmpty(r.TraceID) },
-	"ROUTE_NAME":                     func(r *record) (string, bool) { return nonEmpty(r.RouteName) },
-	"SPAN_ID":                        func(r *record) (string, bool) { return nonEmpty(r.SpanID) },
-	"LISTENER_NAME":                  func(r *record) (string, bool) { return nonEmpty(r.Listener) },
-	"FILTER_CHAIN_NAME":              func(r *record) (string, bool) { return nonEmpty(r.FilterChain) },
-	"CONNECTION_TERMINATION_DETAILS": func(r *record) (string, bool) { return nonEmpty(r.ConnectionTerminationDetails) },
-	"UPSTREAM_HOST":                  func(r *record) (string, bool) { return nonEmpty(r.UpstreamHost) },
-	"UPSTREAM_HOST_NAME":             func(r *record) (string, bool) { return nonEmpty(r.UpstreamHost) },
-	"UPSTREAM_CLUSTER_RAW":           func(r *record) (string, bool) { return nonEmpty(r.UpstreamCluster) },
+	"PROTOCOL":          func(r *record) (string, bool) { return nonEmpty(string(r.Protocol)) },
+	"UPSTREAM_PROTOCOL": func(r *record) (string, bool) { return nonEmpty(string(r.UpstreamProtocol)) },
+	"TRACE_ID":          func(r *record) (string, bool) { return nonEmpty(r.TraceID) },
+	"ROUTE_NAME":        func(r *record) (string, bool) { return nonEmpty(r.RouteName) },
+	"SPAN_ID":           func(r *record) (string, bool) { return nonEmpty(r.SpanID) },
+	"LISTENER_NAME":     func(r *record) (string, bool) { return nonEmpty(r.Listener) },
+	"FILTER_CHAIN_NAME": func(r *record) (string, bool) { return nonEmpty(r.FilterChain) },
+	"CONNECTION_TERMINATION_DETAILS": func(r *record) (string, bool) {
+		return nonEmpty(r.ConnectionTerminationDetails)
+	},
+	"UPSTREAM_HOST":        func(r *record) (string, bool) { return nonEmpty(r.UpstreamHost) },
+	"UPSTREAM_HOST_NAME":   func(r *record) (string, bool) { return nonEmpty(r.UpstreamHost) },
+	"UPSTREAM_CLUSTER_RAW": func(r *record) (string, bool) { return nonEmpty(r.UpstreamCluster) },
 	"UPSTREAM_CLUSTER": func(r *record) (string, bool) {
 		return nonEmpty(firstNonEmpty(r.UpstreamClusterAlt, r.UpstreamCluster))
 	},
@@ -207,14 +224,22 @@ func nonEmpty(s string) (string, bool) { return s, s != "" }
 
 // plainOperators are the other commands without an argument.
 var noArgOperators = map[string]operator{
-	"RESPONSE_CODE":                           numberOperator(func(r *record) uint64 { return uint64(r.ResponseCode) }),
-	"BYTES_RECEIVED":                          numberOperator(func(r *record) uint64 { return r.BytesReceived }),
-	"BYTES_SENT":                              numberOperator(func(r *record) uint64 { return r.BytesSent }),
-	"DURATION":                                millisOperator(func(r *record) telemetry.Millis { return r.Duration }),
-	"REQUEST_DURATION":                        sinceStartOperator(func(t *telemetry.Timing) telemetry.Moment { return t.DownstreamLastRx }),
-	"REQUEST_TX_DURATION":                     sinceStartOperator(func(t *telemetry.Timing) telemetry.Moment { return t.UpstreamLastTx }),
-	"RESPONSE_DURATION":                       sinceStartOperator(func(t *telemetry.Timing) telemetry.Moment { return t.UpstreamFirstRx }),
-	"RESPONSE_TX_DURATION":                    millisOperator(func(r *record) telemetry.Millis { return r.Timing.DownstreamLastTx.After(r.Timing.UpstreamFirstRx) }),
+	"RESPONSE_CODE":  numberOperator(func(r *record) uint64 { return uint64(r.ResponseCode) }),
+	"BYTES_RECEIVED": numberOperator(func(r *record) uint64 { return r.BytesReceived }),
+	"BYTES_SENT":     numberOperator(func(r *record) uint64 { return r.BytesSent }),
+	"DURATION":       millisOperator(func(r *record) telemetry.Millis { return r.Duration }),
+	"REQUEST_DURATION": sinceStartOperator(func(t *telemetry.Timing) telemetry.Moment {
+		return t.DownstreamLastRx
+	}),
+	"REQUEST_TX_DURATION": sinceStartOperator(func(t *telemetry.Timing) telemetry.Moment {
+		return t.UpstreamLastTx
+	}),
+	"RESPONSE_DURATION": sinceStartOperator(func(t *telemetry.Timing) telemetry.Moment {
+		return t.UpstreamFirstRx
+	}),
+	"RESPONSE_TX_DURATION": millisOperator(func(r *record) telemetry.Millis {
+		return r.Timing.DownstreamLastTx.After(r.Timing.UpstreamFirstRx)
+	}),
 	"ROUNDTRIP_DURATION":                      appendAbsent, // HTTP/3 only, in Envoy too
 	"BYTES_RETRANSMITTED":                     appendZero,   // likewise
 	"PACKETS_RETRANSMITTED":                   appendZero,
@@ -232,9 +257,15 @@ var noArgOperators = map[string]operator{
 	"LOCAL_REPLY_BODY":                        appendLocalReplyBody,
 	"VIRTUAL_CLUSTER_NAME":                    appendAbsent, // istiod makes none
 
-	"UPSTREAM_TRANSPORT_FAILURE_REASON": underscoredOperator(func(r *record) string { return r.UpstreamTransportFailureReason }),
-	"RESPONSE_FLAGS":                    func(dst []byte, r *record) ([]byte, valueKind) { return r.Flags.Append(dst), kindString },
-	"RESPONSE_FLAGS_LONG":               func(dst []byte, r *record) ([]byte, valueKind) { return r.Flags.AppendLong(dst), kindString },
+	"UPSTREAM_TRANSPORT_FAILURE_REASON": underscoredOperator(func(r *record) string {
+		return r.UpstreamTransportFailureReason
+	}),
+	"RESPONSE_FLAGS": func(dst []byte, r *record) ([]byte, valueKind) {
+		return r.Flags.Append(dst), kindString
+	},
+	"RESPONSE_FLAGS_LONG": func(dst []byte, r *record) ([]byte, valueKind) {
+		return r.Flags.AppendLong(dst), kindString
+	},
 
 	"UPSTREAM_WIRE_BYTES_RECEIVED":   numberOperator(func(r *record) uint64 { return r.UpstreamWireBytesReceived }),
 	"UPSTREAM_WIRE_BYTES_SENT":       numberOperator(func(r *record) uint64 { return r.UpstreamWireBytesSent }),
@@ -242,9 +273,15 @@ var noArgOperators = map[string]operator{
 	"DOWNSTREAM_WIRE_BYTES_SENT":     numberOperator(func(r *record) uint64 { return r.WireBytesSent }),
 	"UPSTREAM_REQUEST_ATTEMPT_COUNT": numberOperator(func(r *record) uint64 { return uint64(r.Attempts) }),
 
-	"REQUEST_HEADERS_BYTES":                         numberOperator(func(r *record) uint64 { return uint64(telemetry.HeaderSize(r.RequestHeaders)) }),
-	"RESPONSE_HEADERS_BYTES":                        numberOperator(func(r *record) uint64 { return uint64(telemetry.HeaderSize(r.ResponseHeaders)) }),
-	"RESPONSE_TRAILERS_BYTES":                       numberOperator(func(r *record) uint64 { return uint64(telemetry.HeaderSize(r.ResponseTrailers)) }),
+	"REQUEST_HEADERS_BYTES": numberOperator(func(r *record) uint64 {
+		return uint64(telemetry.HeaderSize(r.RequestHeaders))
+	}),
+	"RESPONSE_HEADERS_BYTES": numberOperator(func(r *record) uint64 {
+		return uint64(telemetry.HeaderSize(r.ResponseHeaders))
+	}),
+	"RESPONSE_TRAILERS_BYTES": numberOperator(func(r *record) uint64 {
+		return uint64(telemetry.HeaderSize(r.ResponseTrailers))
+	}),
 	"DOWNSTREAM_HEADER_BYTES_RECEIVED":              numberOperator(headerBytesReceived),
 	"DOWNSTREAM_HEADER_BYTES_SENT":                  numberOperator(headerBytesSent),
 	"DOWNSTREAM_DECOMPRESSED_HEADER_BYTES_RECEIVED": numberOperator(headerBytesReceived),
@@ -307,9 +344,11 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_PEER_SUBJECT":   upstreamCertOperator(certSubject),
 	"UPSTREAM_PEER_ISSUER":    upstreamCertOperator(certIssuer),
 	"UPSTREAM_PEER_CERT":      upstreamCertOperator(telemetry.PEMText),
-	"UPSTREAM_PEER_URI_SAN":   upstreamCertOperator(func(c *x509.Certificate) string { return joinWithCommas(c.URIs, (*url.URL).String) }),
-	"UPSTREAM_PEER_DNS_SAN":   upstreamCertOperator(certDNSSANs),
-	"UPSTREAM_PEER_IP_SAN":    upstreamCertOperator(certIPSANs),
+	"UPSTREAM_PEER_URI_SAN": upstreamCertOperator(func(c *x509.Certificate) string {
+		return joinWithCommas(c.URIs, (*url.URL).String)
+	}),
+	"UPSTREAM_PEER_DNS_SAN": upstreamCertOperator(certDNSSANs),
+	"UPSTREAM_PEER_IP_SAN":  upstreamCertOperator(certIPSANs),
 }
 
 // closeType is how a connection ended. Of a request it is "Normal", since its line is written while the connections go on, and so is that

@@ -35,11 +35,15 @@ func spacePaddedStep(get func(time.Time) int) timeStep {
 
 // conversions are those of the C library's strftime, in the C locale.
 var strftimeConversions = map[byte]timeStep{
-	'a': layoutStep("Mon"), 'A': layoutStep("Monday"), 'b': layoutStep("Jan"), 'h': layoutStep("Jan"), 'B': layoutStep("January"),
-	'c': layoutStep("Mon Jan _2 15:04:05 2006"), 'D': layoutStep("01/02/06"), 'F': layoutStep("2006-01-02"), 'T': layoutStep("15:04:05"), 'R': layoutStep("15:04"),
+	'a': layoutStep("Mon"), 'A': layoutStep("Monday"), 'b': layoutStep("Jan"), 'h': layoutStep("Jan"),
+	'B': layoutStep("January"),
+	'c': layoutStep("Mon Jan _2 15:04:05 2006"), 'D': layoutStep("01/02/06"), 'F': layoutStep("2006-01-02"),
+	'T': layoutStep("15:04:05"), 'R': layoutStep("15:04"),
 	'r': layoutStep("03:04:05 PM"), 'x': layoutStep("01/02/06"), 'X': layoutStep("15:04:05"),
-	'Y': layoutStep("2006"), 'y': layoutStep("06"), 'm': layoutStep("01"), 'd': layoutStep("02"), 'e': layoutStep("_2"), 'j': layoutStep("002"),
-	'H': layoutStep("15"), 'I': layoutStep("03"), 'M': layoutStep("04"), 'S': layoutStep("05"), 'p': layoutStep("PM"), 'P': layoutStep("pm"), 'Z': layoutStep("MST"), 'z': layoutStep("-0700"),
+	'Y': layoutStep("2006"), 'y': layoutStep("06"), 'm': layoutStep("01"), 'd': layoutStep("02"), 'e': layoutStep("_2"),
+	'j': layoutStep("002"),
+	'H': layoutStep("15"), 'I': layoutStep("03"), 'M': layoutStep("04"), 'S': layoutStep("05"), 'p': layoutStep("PM"),
+	'P': layoutStep("pm"), 'Z': layoutStep("MST"), 'z': layoutStep("-0700"),
 	'C': zeroPaddedStep(2, func(t time.Time) int { return t.Year() / 100 }),
 	'G': zeroPaddedStep(1, isoYear), 'g': zeroPaddedStep(2, func(t time.Time) int { return isoYear(t) % 100 }),
 	'V': zeroPaddedStep(2, func(t time.Time) int { _, w := t.ISOWeek(); return w }),

@@ -141,7 +141,9 @@ func certNotBefore(c *x509.Certificate) time.Time { return c.NotBefore }
 func certNotAfter(c *x509.Certificate) time.Time  { return c.NotAfter }
 
 // validity is …_PEER_CERT_V_START and …_V_END, with a time format as that of START_TIME.
-func certValidityBuilder(getTLS func(*record) *telemetry.TLS, get func(*x509.Certificate) time.Time) func(token, Options) (operator, error) {
+func certValidityBuilder(
+	getTLS func(*record) *telemetry.TLS, get func(*x509.Certificate) time.Time,
+) func(token, Options) (operator, error) {
 	return timeOperatorBuilder(false, func(r *record) (time.Time, bool) {
 		c := getTLS(r).Peer()
 		if c == nil {

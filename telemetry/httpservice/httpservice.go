@@ -112,7 +112,9 @@ func NewFor(cluster, uri, host string, o Options) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cluster %q: %w", cluster, err)
 	}
-	c := &Client{URL: "http://collector" + path, Headers: http.Header{}, Timeout: cmp.Or(o.Timeout, DefaultTimeout), host: host}
+	c := &Client{
+		URL: "http://collector" + path, Headers: http.Header{}, Timeout: cmp.Or(o.Timeout, DefaultTimeout), host: host,
+	}
 	c.httpClient = http.Client{
 		Transport: hostHeaderTransport{&http.Transport{
 			DialContext:  func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },

@@ -23,7 +23,8 @@ import (
 func optionsDialing(addr string) Options {
 	return Options{
 		Dial: func(string) (Dialer, error) {
-			return func(ctx context.Context) (net.Conn, error) { return (&net.Dialer{}).DialContext(ctx, "tcp", addr) }, nil
+			return func(ctx context.Context) (net.Conn, error) { return (&net.Dialer{}).DialContext(ctx, "tcp", addr) },
+				nil
 		},
 		Format: format.Options{Env: func(name string) (string, bool) { return "secret", name == "TOKEN" }},
 	}
@@ -31,8 +32,13 @@ func optionsDialing(addr string) Options {
 
 func newHTTPService(uri string) *corev3.HttpService {
 	return &corev3.HttpService{
-		HttpUri:             &corev3.HttpUri{Uri: uri, HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "outbound|4318||otel.obs.svc.cluster.local"}, Timeout: durationpb.New(time.Minute)},
-		RequestHeadersToAdd: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "X-Token", Value: "%ENVIRONMENT(TOKEN)%"}}},
+		HttpUri: &corev3.HttpUri{
+			Uri: uri, HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "outbound|4318||otel.obs.svc.cluster.local"},
+			Timeout: durationpb.New(time.Minute),
+		},
+		RequestHeadersToAdd: []*corev3.HeaderValueOption{
+			{Header: &corev3.HeaderValue{Key: "X-Token", Value: "%ENVIRONMENT(TOKEN)%"}},
+		},
 	}
 }
 
@@ -47,14 +53,16 @@ func TestPostRetriesOnlyTemporaryFailures(t *testing.T) {
 		statuses []int
 		fails    bool
 	}{
-		{[]int{200}, false}, {[]int{503, 202}, false}, {[]int{429, 502, 200}, false}, {[]int{504, 400}, true}, {[]int{500}, true}, {[]int{302}, true},
+		{[]int{200}, false}, {[]int{503, 202}, false}, {[]int{429, 502, 200}, false}, {[]int{504, 400}, true},
+		{[]int{500}, true}, {[]int{302}, true},
 	} {
 		t.Run(fmt.Sprint(c.statuses), func(t *testing.T) {
 			t.Parallel()
 			n := 0
 			s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				body, err := io.ReadAll(r.Body)
-				if err != nil || string(body) != "batch" || r.Host != "otel.obs" || r.URL.Path != "/v1/logs" || r.Header.Get("X-Token") != "secret" {
+				if err != nil || string(body) != "batch" || r.Host != "otel.obs" || r.URL.Path != "/v1/logs" ||
+					r.Header.Get("X-Token") != "secret" {
 					t.Errorf("%s %s %v: %q, %v", r.Host, r.URL, r.Header, body, err)
 				}
 				w.WriteHeader(c.statuses[n])
@@ -140,7 +148,11 @@ func TestSplitURI(t *testing.T) {
 func TestNewRejectsInvalidConfig(t *testing.T) {
 	for want, s := range map[string]*corev3.HttpService{
 		"http_uri.cluster is empty": {}, "invalid URL escape": newHTTPService("x/%zz"),
-		"request_headers_to_add[X]": {HttpUri: newHTTPService("/").HttpUri, RequestHeadersToAdd: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "X", Value: "%NOPE%"}}}},
+		"request_headers_to_add[X]": {
+			HttpUri: newHTTPService("/").HttpUri, RequestHeadersToAdd: []*corev3.HeaderValueOption{
+				{Header: &corev3.HeaderValue{Key: "X", Value: "%NOPE%"}},
+			},
+		},
 	} {
 		if _, err := New(s, optionsDialing("127.0.0.1:1")); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want %q in it", err, want)

@@ -30,7 +30,10 @@ type LabelValues struct {
 // Cardinality counts. It takes some milliseconds when there are thousands of label sets; requests meanwhile go on.
 func (m *Mesh) Cardinality() Cardinality {
 	m.mu.Lock()
-	c := Cardinality{LabelSets: len(m.byLabels), Max: m.opts.MaxSeries, Refused: m.overflowCount.Load(), Idle: m.opts.Idle, IdleWhenMany: min(m.opts.Idle, shortIdleTimeout)}
+	c := Cardinality{
+		LabelSets: len(m.byLabels), Max: m.opts.MaxSeries, Refused: m.overflowCount.Load(), Idle: m.opts.Idle,
+		IdleWhenMany: min(m.opts.Idle, shortIdleTimeout),
+	}
 	var texts []string
 	for id := range m.byLabels {
 		for i, text := range id.labels[:len(metricsByKind[id.kind])] {

@@ -18,12 +18,18 @@ func clientServiceRecords(clients, services int) []telemetry.Record {
 	peers := make([]*telemetry.Peer, clients)
 	for i := range peers {
 		name := fmt.Sprintf("client-%d", i)
-		peers[i] = &telemetry.Peer{Workload: name, Namespace: "default", CanonicalService: name, CanonicalRevision: "v1", App: name, Version: "v1", Cluster: "Kubernetes"}
+		peers[i] = &telemetry.Peer{
+			Workload: name, Namespace: "default", CanonicalService: name, CanonicalRevision: "v1", App: name,
+			Version: "v1", Cluster: "Kubernetes",
+		}
 	}
 	for s := range services {
 		name := fmt.Sprintf("service-%d", s)
 		service := &telemetry.Service{Host: name + ".default.svc.cluster.local", Name: name, Namespace: "default"}
-		to := &telemetry.Peer{Workload: name, Namespace: "default", CanonicalService: name, CanonicalRevision: "v1", App: name, Version: "v1", Cluster: "Kubernetes"}
+		to := &telemetry.Peer{
+			Workload: name, Namespace: "default", CanonicalService: name, CanonicalRevision: "v1", App: name,
+			Version: "v1", Cluster: "Kubernetes",
+		}
 		for _, from := range peers {
 			r := httpRecord()
 			r.Source, r.Destination, r.Service, r.UpstreamCluster = from, to, service, ""
@@ -58,7 +64,9 @@ func BenchmarkObserveManyPeerPairs(b *testing.B) {
 // The log says so once.
 func TestOverflowCountsEveryRequest(t *testing.T) {
 	var log strings.Builder
-	m := NewMesh(MeshOptions{MaxSeries: 1000, Now: fixedClock(testStartTime), Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	m := NewMesh(MeshOptions{
+		MaxSeries: 1000, Now: fixedClock(testStartTime), Logger: slog.New(slog.NewTextHandler(&log, nil)),
+	})
 	c := mustNewChain(t, m, waypointStatsConfig)
 	all := clientServiceRecords(100, 100)
 	var wg sync.WaitGroup
@@ -89,7 +97,9 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 // Labels that a Telemetry resource takes away make few sets of many pairs: none of them is counted with others.
 func TestManyPairsInFewLabelSets(t *testing.T) {
 	m := NewMesh(MeshOptions{MaxSeries: 200, Now: fixedClock(testStartTime)})
-	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{TagsToRemove: []string{"source_workload", "source_canonical_service", "source_app", "source_principal"}}))
+	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{
+		TagsToRemove: []string{"source_workload", "source_canonical_service", "source_app", "source_principal"},
+	}))
 	all := clientServiceRecords(100, 100)
 	for range 2 {
 		for i := range all {

@@ -88,7 +88,9 @@ const bucketLabel = "le"
 type labelPair struct{ name, value string }
 
 // compile reads a PluginConfig. It returns the fields that are not honoured, by name, for the field census.
-func compileStatsConfig(c *stats.PluginConfig, env *cel.Env) (p *statsConfig, interval time.Duration, unsupported []string) {
+func compileStatsConfig(
+	c *stats.PluginConfig, env *cel.Env,
+) (p *statsConfig, interval time.Duration, unsupported []string) {
 	p = &statsConfig{hostFallback: !c.GetDisableHostHeaderFallback()}
 	report := func(f string, args ...any) { unsupported = append(unsupported, fmt.Sprintf(f, args...)) }
 
@@ -116,7 +118,8 @@ func compileStatsConfig(c *stats.PluginConfig, env *cel.Env) (p *statsConfig, in
 		compileMetricConfig(p, m, env, report)
 	}
 	p.groupEquivalentMetrics()
-	p.id = fmt.Sprintf("%#v %q %v %v %v", p.rules, p.expressions.sources(), p.customMetrics, p.hostFallback, p.idleTimeout)
+	p.id = fmt.Sprintf("%#v %q %v %v %v", p.rules, p.expressions.sources(), p.customMetrics,
+		p.hostFallback, p.idleTimeout)
 	return p, interval, unsupported
 }
 
@@ -131,7 +134,9 @@ var defaultStatsConfig = func() *statsConfig {
 func (p *statsConfig) groupEquivalentMetrics() {
 	for _, metrics := range metricsByKind {
 		for _, metric := range metrics {
-			i := slices.IndexFunc(metrics, func(other int) bool { return reflect.DeepEqual(p.rules[other], p.rules[metric]) })
+			i := slices.IndexFunc(metrics, func(other int) bool {
+				return reflect.DeepEqual(p.rules[other], p.rules[metric])
+			})
 			p.sameLabelsAs[metric] = metrics[i]
 		}
 	}
@@ -142,7 +147,9 @@ func compileMetricConfig(p *statsConfig, m *stats.MetricConfig, env *cel.Env, re
 	if name := m.GetName(); name != "" {
 		i := slices.Index(metricNames[:], "istio_"+strings.TrimPrefix(name, "istio_"))
 		if i < 0 {
-			if !slices.ContainsFunc(p.customMetrics, func(d *customMetric) bool { return d.name == "istio_"+sanitizePromName(name) }) {
+			if !slices.ContainsFunc(p.customMetrics, func(d *customMetric) bool {
+				return d.name == "istio_"+sanitizePromName(name)
+			}) {
 				report("metrics[%s]: unknown metric", name)
 			}
 			return
@@ -159,7 +166,9 @@ func compileMetricConfig(p *statsConfig, m *stats.MetricConfig, env *cel.Env, re
 }
 
 // compileRule compiles one MetricConfig, whose expressions it adds to all. ok is false if it is to be left out.
-func compileRule(m *stats.MetricConfig, all *expressionList, env *cel.Env, report func(string, ...any)) (r overrideRule, ok bool) {
+func compileRule(
+	m *stats.MetricConfig, all *expressionList, env *cel.Env, report func(string, ...any),
+) (r overrideRule, ok bool) {
 	where := "metrics[" + m.GetName() + "]"
 	add := func(field, source string, condition bool) (int, bool) {
 		i, unavailable, err := all.add(source, condition, env)
@@ -218,7 +227,8 @@ func parseCELStringLiteral(expr string) (string, bool) {
 
 // applies tells whether a rule is for a record of which the expressions have the given values.
 func (r *overrideRule) applies(values []string) bool {
-	return r.conditionIndex == noCondition || r.conditionIndex < len(values) && values[r.conditionIndex] == conditionTrue
+	return r.conditionIndex == noCondition ||
+		r.conditionIndex < len(values) && values[r.conditionIndex] == conditionTrue
 }
 
 // drops tells whether rules switch a metric off.

@@ -53,7 +53,8 @@ func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, r
 			}
 			if m.GetDrop() { // as in Istio's proxy, which only drops its own metrics
 				if m.GetName() != "" {
-					report("metrics[%s].drop: only applies to Istio's standard metrics; to disable a custom metric, remove its definition", m.GetName())
+					report("metrics[%s].drop: only applies to Istio's standard metrics; to disable a custom "+
+						"metric, remove its definition", m.GetName())
 				}
 				continue
 			}

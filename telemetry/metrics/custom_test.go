@@ -13,7 +13,10 @@ import (
 // Metrics of the configuration's own: recorded at the end of requests and sessions, with the labels that it gives them and no others.
 func TestCustomMetricDefinitions(t *testing.T) {
 	now := testStartTime
-	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, Idle: 10 * time.Minute, MaxSeries: 3, Buckets: map[string][]float64{"istiocustom.istio_upload": {10, 100}}})
+	m := NewMesh(MeshOptions{
+		Now: func() time.Time { return now }, Idle: 10 * time.Minute, MaxSeries: 3,
+		Buckets: map[string][]float64{"istiocustom.istio_upload": {10, 100}},
+	})
 	c, unsupported := m.Chain(&stats.PluginConfig{
 		Reporter: stats.Reporter_SERVER_GATEWAY,
 		Definitions: []*stats.MetricDefinition{
@@ -31,11 +34,14 @@ func TestCustomMetricDefinitions(t *testing.T) {
 			{Name: "errors", Drop: true},
 		},
 	})
-	if all := strings.Join(unsupported, "\n"); len(unsupported) != 5 || strings.Count(all, "a metric with this name already exists") != 3 ||
+	if all := strings.Join(unsupported, "\n"); len(unsupported) != 5 ||
+		strings.Count(all, "a metric with this name already exists") != 3 ||
 		!strings.Contains(all, "definitions[broken].value") || !strings.Contains(all, "metrics[errors].drop") {
 		t.Errorf("reported %q", unsupported)
 	}
-	for _, r := range []telemetry.Record{{Path: "/a", ResponseCode: 503}, {Path: "/a", ResponseCode: 500}, {Path: "/a", ResponseCode: 201}} {
+	for _, r := range []telemetry.Record{
+		{Path: "/a", ResponseCode: 503}, {Path: "/a", ResponseCode: 500}, {Path: "/a", ResponseCode: 201},
+	} {
 		r.Start, r.RequestHeaders, r.BytesReceived = testStartTime, singleValueHeaders("1234567890"), 40
 		c.ObserveHTTP(&r)
 	}
@@ -43,7 +49,8 @@ func TestCustomMetricDefinitions(t *testing.T) {
 	for _, want := range []string{
 		"# TYPE istio_errors counter\nistio_errors{mesh=\"blue\",path=\"/a\",reporter=\"me\"} 2\n",
 		"# TYPE istio_last_code gauge\nistio_last_code{mesh=\"blue\"} 201\n",
-		"# TYPE istio_upload_size histogram\nistio_upload_size_bucket{mesh=\"blue\",le=\"10\"} 0\nistio_upload_size_bucket{mesh=\"blue\",le=\"100\"} 3\n",
+		"# TYPE istio_upload_size histogram\nistio_upload_size_bucket{mesh=\"blue\",le=\"10\"} " +
+			"0\nistio_upload_size_bucket{mesh=\"blue\",le=\"100\"} 3\n",
 		"istio_upload_size_count{mesh=\"blue\"} 3\n",
 	} {
 		if !strings.Contains(got, want) {

@@ -113,7 +113,8 @@ func (d *Decisions) All(yield func(DecisionLabels, uint64) bool) {
 	d.mu.Unlock()
 	slices.SortFunc(all, func(a, b entry) int {
 		return cmp.Or(cmp.Compare(a.labels.Policy, b.labels.Policy), cmp.Compare(a.labels.Action, b.labels.Action),
-			cmp.Compare(a.labels.Enforcement(), b.labels.Enforcement()), cmp.Compare(a.labels.Result(), b.labels.Result()))
+			cmp.Compare(a.labels.Enforcement(), b.labels.Enforcement()),
+			cmp.Compare(a.labels.Result(), b.labels.Result()))
 	})
 	for _, o := range all {
 		if !yield(o.labels, o.count) {
@@ -145,7 +146,8 @@ func (d *Decisions) WritePrometheus(w io.Writer) error {
 	e.writeStrings("# TYPE waypoint_authz_decisions_total counter\n")
 	for l, n := range d.All {
 		e.writeStrings("waypoint_authz_decisions_total{", renderLabels([]labelPair{
-			{"policy", l.Policy}, {"action", l.Action}, {"result", l.Result()}, {"enforcement", l.Enforcement()}}), "} ")
+			{"policy", l.Policy}, {"action", l.Action}, {"result", l.Result()}, {"enforcement", l.Enforcement()}}),
+			"} ")
 		e.writeValueLine(n)
 	}
 	d.mu.Lock()

@@ -38,7 +38,8 @@ waypoint_authz_policies_overflow_total 0
 	// What is gone is shown until Prometheus has had it, and then no more.
 	release()
 	now = now.Add(decisionRetention)
-	if got := renderDecisions(t, d); strings.Contains(got, "none") || !strings.Contains(got, `enforcement="enforced"} 4`) {
+	if got := renderDecisions(t, d); strings.Contains(got, "none") ||
+		!strings.Contains(got, `enforcement="enforced"} 4`) {
 		t.Errorf("got\n%s", got)
 	}
 	releaseAgain()
@@ -63,7 +64,10 @@ func TestDecisionsAreBounded(t *testing.T) {
 	if n := strings.Count(text, "decisions_total{"); n != MaxDecisions+1 {
 		t.Errorf("%d series", n)
 	}
-	for _, want := range []string{`policy="other",action="DENY",result="denied",enforcement="enforced"} 100`, "waypoint_authz_policies_overflow_total 100"} {
+	for _, want := range []string{
+		`policy="other",action="DENY",result="denied",enforcement="enforced"} 100`,
+		"waypoint_authz_policies_overflow_total 100",
+	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %s", want)
 		}

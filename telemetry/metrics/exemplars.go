@@ -67,5 +67,6 @@ func (e *promWriter) writeExemplar(bucket int, list *bucketExemplars) {
 	if x == nil {
 		return
 	}
-	e.writeStrings(` # {trace_id="`, x.traceID, `"} `, strconv.FormatUint(x.durationMillis, 10), " ", strconv.FormatFloat(float64(x.timestamp)/1000, 'f', 3, 64))
+	e.writeStrings(` # {trace_id="`, x.traceID, `"} `, strconv.FormatUint(x.durationMillis, 10), " ",
+		strconv.FormatFloat(float64(x.timestamp)/1000, 'f', 3, 64))
 }

@@ -35,7 +35,8 @@ func (m *Mesh) write(w io.Writer, exemplars bool) error {
 	}
 	e := &promWriter{w: b}
 	m.custom.write(e, m.opts.Now())
-	e.writeStrings("# TYPE ", buildInfoMetric, " gauge\n", buildInfoMetric, "{", renderLabels([]labelPair{{"component", "proxy"}, {"tag", m.opts.Version}}), "} 1\n")
+	e.writeStrings("# TYPE ", buildInfoMetric, " gauge\n", buildInfoMetric, "{",
+		renderLabels([]labelPair{{"component", "proxy"}, {"tag", m.opts.Version}}), "} 1\n")
 	e.writeStrings("# TYPE waypoint_telemetry_series gauge\nwaypoint_telemetry_series ")
 	e.writeValueLine(uint64(count))
 	e.writeStrings("# TYPE waypoint_telemetry_series_overflow_total counter\nwaypoint_telemetry_series_overflow_total ")

@@ -16,8 +16,10 @@ func TestLabelsFromCELExpressions(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime), CEL: cel.NewEnv(&corev3.Node{Id: "waypoint~1"})})
 	c := mustNewChain(t, m, &stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
 		{Name: "requests_total", Dimensions: map[string]string{
-			"request_host": "request.host", "app": "downstream_peer.labels['app'].value", "peer": "filter_state.upstream_peer.workload",
-			"node": "node.id", "source_version": "request.headers['x-version']", "class": "response.code >= 500 ? 'bad' : 'good'",
+			"request_host": "request.host", "app": "downstream_peer.labels['app'].value",
+			"peer": "filter_state.upstream_peer.workload",
+			"node": "node.id", "source_version": "request.headers['x-version']",
+			"class": "response.code >= 500 ? 'bad' : 'good'",
 		}},
 	}})
 	for i, host := range []string{"a", "a", "b", ""} {
@@ -45,23 +47,30 @@ func TestLabelsFromCELExpressions(t *testing.T) {
 // match restricts an override to the requests for which it is true; one that makes no sense leaves the override out.
 func TestMatchRestrictsOverride(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
-	c, unsupported := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
-		{Name: "requests_total", Match: "request.path == '/healthz'", Drop: true},
-		{Match: "response.code >= 500", Dimensions: map[string]string{"path": "request.path"}},
-		{Name: "response_bytes", Match: "request.path ==", Drop: true},
-		{Name: "request_bytes", Match: "request.pth == '/'", Drop: true},
-	}})
-	if all := strings.Join(unsupported, "\n"); len(unsupported) != 2 || !strings.Contains(all, "metrics[response_bytes].match") || !strings.Contains(all, "metrics[request_bytes].match: attribute request.pth") {
+	c, unsupported := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY,
+		Metrics: []*stats.MetricConfig{
+			{Name: "requests_total", Match: "request.path == '/healthz'", Drop: true},
+			{Match: "response.code >= 500", Dimensions: map[string]string{"path": "request.path"}},
+			{Name: "response_bytes", Match: "request.path ==", Drop: true},
+			{Name: "request_bytes", Match: "request.pth == '/'", Drop: true},
+		}})
+	if all := strings.Join(unsupported, "\n"); len(unsupported) != 2 ||
+		!strings.Contains(all, "metrics[response_bytes].match") ||
+		!strings.Contains(all, "metrics[request_bytes].match: attribute request.pth") {
 		t.Errorf("reported %q", unsupported)
 	}
 	for _, r := range []telemetry.Record{
-		{Path: "/healthz", ResponseCode: 200}, {Path: "/a", ResponseCode: 200}, {Path: "/b", ResponseCode: 200}, {Path: "/c", ResponseCode: 503},
+		{Path: "/healthz", ResponseCode: 200}, {Path: "/a", ResponseCode: 200}, {Path: "/b", ResponseCode: 200},
+		{Path: "/c", ResponseCode: 503},
 	} {
 		r.Start = testStartTime
 		c.ObserveHTTP(&r)
 	}
 	got := renderMetrics(t, m)
-	for _, want := range []string{`response_code="200",grpc_response_status="",response_flags="-",connection_security_policy="none"} 2`, `connection_security_policy="none",path="/c"} 1`} {
+	for _, want := range []string{
+		`response_code="200",grpc_response_status="",response_flags="-",connection_security_policy="none"} 2`,
+		`connection_security_policy="none",path="/c"} 1`,
+	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%s is not in\n%s", want, got)
 		}

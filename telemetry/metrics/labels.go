@@ -30,7 +30,10 @@ func peerLabels(r *telemetry.Record, hostFallback bool) []labelPair {
 		{"source_canonical_service", orDefault(src.CanonicalService, unknownValue)},
 		{"source_canonical_revision", orDefault(src.CanonicalRevision, latestRevision)},
 		// The namespace in the certificate is proven, the one of workload discovery is looked up by address.
-		{"source_workload_namespace", orDefault(orDefault(spiffeNamespace(r.PeerPrincipal), src.Namespace), unknownValue)},
+		{
+			"source_workload_namespace",
+			orDefault(orDefault(spiffeNamespace(r.PeerPrincipal), src.Namespace), unknownValue),
+		},
 		{"source_principal", orDefault(r.PeerPrincipal, unknownValue)},
 		{"source_app", orDefault(src.App, unknownValue)},
 		{"source_version", orDefault(src.Version, unknownValue)},
@@ -134,7 +137,8 @@ func destinationService(r *telemetry.Record, hostFallback bool) (host, name, nam
 
 func isSpecialCluster(name string) bool {
 	switch name {
-	case "BlackHoleCluster", "PassthroughCluster", "InboundPassthroughCluster", "InboundPassthroughClusterIpv4", "InboundPassthroughClusterIpv6":
+	case "BlackHoleCluster", "PassthroughCluster", "InboundPassthroughCluster", "InboundPassthroughClusterIpv4",
+		"InboundPassthroughClusterIpv6":
 		return true
 	}
 	return false

@@ -25,7 +25,8 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 	peers := make([]*telemetry.Peer, 1000)
 	for i := range peers {
 		name := fmt.Sprintf("workload-number-%d", i)
-		peers[i] = &telemetry.Peer{Workload: name + "-v1", Namespace: "shop-production", CanonicalService: name, CanonicalRevision: "v1", App: name,
+		peers[i] = &telemetry.Peer{Workload: name + "-v1", Namespace: "shop-production", CanonicalService: name,
+			CanonicalRevision: "v1", App: name,
 			Version: "v1", Cluster: "Kubernetes", Identity: "spiffe://cluster.local/ns/shop-production/sa/" + name}
 	}
 	principals := make([]string, len(peers))
@@ -50,7 +51,8 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 	}
 	scraped := anonymousRSS(t)
 	runtime.GC()
-	t.Logf("%d label sets: %.1f MB, after a scrape of %.0f MB of text %.1f MB", combinations, megabytes(filled-before), megabytes(text.n), megabytes(scraped-before))
+	t.Logf("%d label sets: %.1f MB, after a scrape of %.0f MB of text %.1f MB", combinations, megabytes(filled-before),
+		megabytes(text.n), megabytes(scraped-before))
 	if n := strings.Count(scrapePrefix(t, m), "\n"); n == 0 || len(m.byLabels) != combinations {
 		t.Fatalf("%d label sets are there", len(m.byLabels))
 	}

@@ -40,7 +40,9 @@ type MeshOptions struct {
 }
 
 // envoyBounds are Envoy's default histogram bounds.
-var defaultBucketBounds = []float64{0.5, 1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000, 30000, 60000, 300000, 600000, 1800000, 3600000}
+var defaultBucketBounds = []float64{
+	0.5, 1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000, 30000, 60000, 300000, 600000, 1800000, 3600000,
+}
 
 const numShards = 64 // more than cores, so that requests rarely meet on one lock
 
@@ -103,7 +105,10 @@ func NewMesh(o MeshOptions) *Mesh {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	m := &Mesh{opts: o, byLabels: map[seriesID]*series{}, cells: map[cellID]*metricCell{}, configs: map[string]*statsConfig{}, lastSweep: o.Now()}
+	m := &Mesh{
+		opts: o, byLabels: map[seriesID]*series{}, cells: map[cellID]*metricCell{}, configs: map[string]*statsConfig{},
+		lastSweep: o.Now(),
+	}
 	for i := range m.shards {
 		m.shards[i].entries = map[seriesKey]*cacheEntry{}
 	}
@@ -231,7 +236,8 @@ func (t *Connection) Close(r *telemetry.Record) {
 // find returns the series for a record. In steady state it compares one key, or takes one read lock, and does not allocate
 // (save by expressions, if there are any).
 func (c *Chain) findSeries(
-	r *telemetry.Record, v Values, sh seriesKind, code int32, grpc telemetry.GRPCStatus, flags telemetry.Flags, d time.Duration,
+	r *telemetry.Record, v Values, sh seriesKind, code int32, grpc telemetry.GRPCStatus, flags telemetry.Flags,
+	d time.Duration,
 ) *series {
 	k := seriesKey{
 		config: c.config, source: r.Source, destination: r.Destination, service: r.Service, principal: r.PeerPrincipal,
@@ -397,13 +403,16 @@ func (m *Mesh) getOrCreateCellLocked(id cellID) *metricCell {
 // spillLocked is the series of what does not fit: no peer labels, but nothing is lost from the totals.
 func (m *Mesh) overflowSeriesLocked(k seriesKey) *series {
 	if m.overflowCount.Add(1) == 1 {
-		m.opts.Logger.Warn("reached the limit on label sets for Istio metrics; new label sets are merged into one series with the label value unknown. "+
-			"Find the high-cardinality labels at /series on the admin port and remove them with tagOverrides in a Telemetry resource",
+		m.opts.Logger.Warn("reached the limit on label sets for Istio metrics; new label sets are merged into one "+
+			"series with the label value unknown. "+
+			"Find the high-cardinality labels at /series on the admin port and remove them with tagOverrides in a "+
+			"Telemetry resource",
 			"label_sets", m.opts.MaxSeries)
 	}
 	s := m.overflowSeries[k.kind]
 	if s == nil {
-		s = m.newSeries(computeSeriesID(&seriesKey{config: defaultStatsConfig, kind: k.kind}, &telemetry.Record{GRPC: k.isGRPC}))
+		s = m.newSeries(computeSeriesID(&seriesKey{config: defaultStatsConfig, kind: k.kind},
+			&telemetry.Record{GRPC: k.isGRPC}))
 		s.isOverflow = true
 		m.overflowSeries[k.kind] = s
 	}
@@ -457,7 +466,8 @@ func (m *Mesh) sweepLocked(now time.Time, maxIdle time.Duration) {
 	m.lastSweep = now
 	unix, maxIdleSeconds := now.Unix(), int64(maxIdle/time.Second)
 	m.forEachShard(func(sh *shard) {
-		if last := sh.lastHit.Load(); last != nil && (!last.recentlyUsed.Load() || last.isExpired(unix, maxIdleSeconds)) {
+		if last := sh.lastHit.Load(); last != nil &&
+			(!last.recentlyUsed.Load() || last.isExpired(unix, maxIdleSeconds)) {
 			sh.lastHit.Store(nil) // which frees its memory
 		}
 		for k, e := range sh.entries {

@@ -21,19 +21,30 @@ import (
 var updateGolden = flag.Bool("update", false, "rewrite the golden files")
 
 var (
-	productpagePeer     = &telemetry.Peer{Workload: "productpage-v1", Namespace: "default", CanonicalService: "productpage", CanonicalRevision: "v1", App: "productpage", Version: "v1", Cluster: "Kubernetes"}
-	reviewsPeer         = &telemetry.Peer{Workload: "reviews-v1", Namespace: "default", CanonicalService: "reviews", CanonicalRevision: "v1", App: "reviews", Version: "v1", Cluster: "Kubernetes", Identity: "spiffe://cluster.local/ns/default/sa/reviews"}
-	reviewsService      = &telemetry.Service{Host: "reviews.default.svc.cluster.local", Name: "reviews", Namespace: "default"}
+	productpagePeer = &telemetry.Peer{
+		Workload: "productpage-v1", Namespace: "default", CanonicalService: "productpage", CanonicalRevision: "v1",
+		App: "productpage", Version: "v1", Cluster: "Kubernetes",
+	}
+	reviewsPeer = &telemetry.Peer{
+		Workload: "reviews-v1", Namespace: "default", CanonicalService: "reviews", CanonicalRevision: "v1",
+		App: "reviews", Version: "v1", Cluster: "Kubernetes", Identity: "spiffe://cluster.local/ns/default/sa/reviews",
+	}
+	reviewsService = &telemetry.Service{
+		Host: "reviews.default.svc.cluster.local", Name: "reviews", Namespace: "default",
+	}
 	testStartTime       = time.Date(2026, 11, 23, 12, 0, 0, 0, time.UTC)
 	waypointStatsConfig = &stats.PluginConfig{DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY}
 )
 
 func httpRecord() telemetry.Record {
 	return telemetry.Record{
-		Start: testStartTime, Duration: telemetry.Took(12 * time.Millisecond), Protocol: telemetry.HTTP11, ResponseCode: 200,
-		WireBytesReceived: 180, WireBytesSent: 1200, Source: productpagePeer, Destination: reviewsPeer, Service: reviewsService,
+		Start: testStartTime, Duration: telemetry.Took(12 * time.Millisecond), Protocol: telemetry.HTTP11,
+		ResponseCode:      200,
+		WireBytesReceived: 180, WireBytesSent: 1200, Source: productpagePeer, Destination: reviewsPeer,
+		Service:         reviewsService,
 		UpstreamCluster: "inbound-vip|9080|http|reviews.default.svc.cluster.local",
-		PeerPrincipal:   "spiffe://cluster.local/ns/frontend/sa/productpage", LocalPrincipal: "spiffe://cluster.local/ns/default/sa/waypoint",
+		PeerPrincipal:   "spiffe://cluster.local/ns/frontend/sa/productpage",
+		LocalPrincipal:  "spiffe://cluster.local/ns/default/sa/waypoint",
 	}
 }
 
@@ -71,7 +82,8 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	c.ObserveHTTP(&r)
 
 	r = httpRecord() // failed
-	r.ResponseCode, r.Flags = 503, telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded)
+	r.ResponseCode, r.Flags = 503,
+		telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded)
 	c.ObserveHTTP(&r)
 
 	r = httpRecord() // gRPC, with messages
@@ -110,15 +122,19 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 // Names and labels are those of the Istio waypoint, spelled out here apart from the code and the golden file, and the text
 // is what a Prometheus parser accepts.
 func TestMetricNamesAndLabelsMatchIstio(t *testing.T) {
-	peers := "reporter source_workload source_canonical_service source_canonical_revision source_workload_namespace source_principal source_app source_version source_cluster " +
-		"destination_workload destination_workload_namespace destination_principal destination_app destination_version destination_service destination_canonical_service " +
+	peers := "reporter source_workload source_canonical_service source_canonical_revision " +
+		"source_workload_namespace source_principal source_app source_version source_cluster " +
+		"destination_workload destination_workload_namespace destination_principal destination_app " +
+		"destination_version destination_service destination_canonical_service " +
 		"destination_canonical_revision destination_service_name destination_service_namespace destination_cluster"
 	http := peers + " request_protocol response_code grpc_response_status response_flags connection_security_policy"
 	tcp := peers + " request_protocol response_flags connection_security_policy"
 	want := map[string]string{
-		"istio_requests_total": http, "istio_request_duration_milliseconds": http, "istio_request_bytes": http, "istio_response_bytes": http,
+		"istio_requests_total": http, "istio_request_duration_milliseconds": http, "istio_request_bytes": http,
+		"istio_response_bytes":         http,
 		"istio_request_messages_total": peers, "istio_response_messages_total": peers,
-		"istio_tcp_connections_opened_total": tcp, "istio_tcp_connections_closed_total": tcp, "istio_tcp_sent_bytes_total": tcp, "istio_tcp_received_bytes_total": tcp,
+		"istio_tcp_connections_opened_total": tcp, "istio_tcp_connections_closed_total": tcp,
+		"istio_tcp_sent_bytes_total": tcp, "istio_tcp_received_bytes_total": tcp,
 		"istio_build": "component tag",
 	}
 	text, err := os.Open("testdata/istio.txt")
@@ -197,7 +213,8 @@ func TestEqualPeersShareASeries(t *testing.T) {
 		r.Source = &again
 		c.ObserveHTTP(&r)
 	}
-	if got := renderMetrics(t, m); strings.Count(got, "istio_requests_total{") != 1 || !strings.Contains(got, "mutual_tls\"} 3\n") {
+	if got := renderMetrics(t, m); strings.Count(got, "istio_requests_total{") != 1 ||
+		!strings.Contains(got, "mutual_tls\"} 3\n") {
 		t.Errorf("not one series with 3 requests:\n%s", got)
 	}
 }
@@ -245,7 +262,9 @@ func TestIdleSeriesExpire(t *testing.T) {
 // Beyond the cap requests are still counted, in a series without peers, and the overflow shows.
 func TestSeriesBeyondLimitOverflow(t *testing.T) {
 	var log strings.Builder
-	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime), MaxSeries: 3, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	m := NewMesh(MeshOptions{
+		Now: fixedClock(testStartTime), MaxSeries: 3, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+	})
 	c := mustNewChain(t, m, waypointStatsConfig)
 	for i := range 10 {
 		r := httpRecord()
@@ -260,14 +279,16 @@ func TestSeriesBeyondLimitOverflow(t *testing.T) {
 	if !strings.Contains(got, `connection_security_policy="none"} 14`) {
 		t.Errorf("the 14 other requests are not in the overflow series:\n%s", got)
 	}
-	if !strings.Contains(got, "waypoint_telemetry_series_overflow_total 7\n") || !strings.Contains(got, "waypoint_telemetry_series 3\n") {
+	if !strings.Contains(got, "waypoint_telemetry_series_overflow_total 7\n") ||
+		!strings.Contains(got, "waypoint_telemetry_series 3\n") {
 		t.Errorf("the overflow is not visible:\n%s", got)
 	}
 	if n := strings.Count(log.String(), "\n"); n != 1 || !strings.Contains(log.String(), "label_sets=3") {
 		t.Errorf("not one line in the log: %q", log.String())
 	}
 	card := m.Cardinality()
-	if card.LabelSets != 3 || card.Max != 3 || card.Refused != 7 || card.Labels[0] != (LabelValues{"source_principal", 3}) || card.Labels[1].Values != 1 {
+	if card.LabelSets != 3 || card.Max != 3 || card.Refused != 7 ||
+		card.Labels[0] != (LabelValues{"source_principal", 3}) || card.Labels[1].Values != 1 {
 		t.Errorf("cardinality %+v", card)
 	}
 }
@@ -276,31 +297,41 @@ func TestSeriesBeyondLimitOverflow(t *testing.T) {
 func TestMetricOverrides(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c, unsupported := m.Chain(&stats.PluginConfig{
-		DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY, TcpReportingDuration: durationpb.New(7 * time.Second),
+		DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY,
+		TcpReportingDuration: durationpb.New(7 * time.Second),
 		Metrics: []*stats.MetricConfig{
 			{Name: "request_bytes", Drop: true},
-			{Name: "requests_total", TagsToRemove: []string{"source_app", "response_flags"}, Dimensions: map[string]string{"team": `"blue"`, "source_cluster": "'c1'", "path": "request.path +"}},
+			{
+				Name: "requests_total", TagsToRemove: []string{"source_app", "response_flags"},
+				Dimensions: map[string]string{"team": `"blue"`, "source_cluster": "'c1'", "path": "request.path +"},
+			},
 			{Name: "response_bytes", Match: "x.lower()", Drop: true},
 			{Name: "no_such", Drop: true},
 		},
 	})
 	r := httpRecord()
 	c.ObserveHTTP(&r)
-	r.Source = &telemetry.Peer{Workload: "productpage-v1", Namespace: "default", CanonicalService: "productpage", CanonicalRevision: "v1", App: "other", Version: "v1"}
+	r.Source = &telemetry.Peer{
+		Workload: "productpage-v1", Namespace: "default", CanonicalService: "productpage", CanonicalRevision: "v1",
+		App: "other", Version: "v1",
+	}
 	c.ObserveHTTP(&r) // differs only in labels that requests_total does not show
 	got := renderMetrics(t, m)
 	if strings.Contains(got, "istio_request_bytes") || !strings.Contains(got, "istio_response_bytes") {
 		t.Errorf("drop acts on the wrong metrics")
 	}
 	want := `istio_requests_total{reporter="waypoint",source_workload="productpage-v1",source_canonical_service="productpage",source_canonical_revision="v1",source_workload_namespace="frontend",source_principal="spiffe://cluster.local/ns/frontend/sa/productpage",source_version="v1",source_cluster="c1",`
-	if !strings.Contains(got, want) || !strings.Contains(got, `connection_security_policy="mutual_tls",path="unknown",team="blue"} 2`) {
+	if !strings.Contains(got, want) ||
+		!strings.Contains(got, `connection_security_policy="mutual_tls",path="unknown",team="blue"} 2`) {
 		t.Errorf("labels are not as configured:\n%s", got)
 	}
 	if c.ReportingInterval() != 7*time.Second {
 		t.Errorf("interval is %v", c.ReportingInterval())
 	}
 	all := strings.Join(unsupported, "\n")
-	for _, name := range []string{"metrics[requests_total].dimensions[path]", "metrics[response_bytes].match", "metrics[no_such]"} {
+	for _, name := range []string{
+		"metrics[requests_total].dimensions[path]", "metrics[response_bytes].match", "metrics[no_such]",
+	} {
 		if !strings.Contains(all, name) {
 			t.Errorf("%s is not reported; reported is %q", name, unsupported)
 		}
@@ -315,7 +346,9 @@ func TestSimilarConfigsAreNotMerged(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	r := httpRecord()
 	for _, labels := range []map[string]string{{"x": "'1 -1} {y 2'"}, {"x": "'1'", "y": "'2'"}} {
-		mustNewChain(t, m, &stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{{Dimensions: labels}}}).ObserveHTTP(&r)
+		mustNewChain(t, m, &stats.PluginConfig{
+			Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{{Dimensions: labels}},
+		}).ObserveHTTP(&r)
 	}
 	if got := renderMetrics(t, m); !strings.Contains(got, `,x="1",y="2"} 1`) {
 		t.Errorf("the labels of one are on the other's requests:\n%s", got)
@@ -406,8 +439,10 @@ func TestGRPCResponseStatusLabel(t *testing.T) {
 		code   int
 		want   string
 	}{
-		{true, telemetry.GRPC(0), 200, "0"}, {true, telemetry.GRPC(16), 200, "16"}, {true, telemetry.GRPC(17), 200, "-1"},
-		{true, telemetry.MalformedGRPC, 200, "-1"}, {true, 0, 200, "2"}, {true, 0, 503, "14"}, {true, 0, 403, "7"}, {true, 0, 0, ""},
+		{true, telemetry.GRPC(0), 200, "0"}, {true, telemetry.GRPC(16), 200, "16"},
+		{true, telemetry.GRPC(17), 200, "-1"},
+		{true, telemetry.MalformedGRPC, 200, "-1"}, {true, 0, 200, "2"}, {true, 0, 503, "14"}, {true, 0, 403, "7"},
+		{true, 0, 0, ""},
 		{false, telemetry.GRPC(5), 200, ""},
 	} {
 		r := telemetry.Record{GRPC: c.grpc, GRPCStatus: c.status, ResponseCode: c.code}
@@ -420,11 +455,21 @@ func TestGRPCResponseStatusLabel(t *testing.T) {
 // What a later override says of a label replaces what an earlier one said, and names are made such that Prometheus takes them.
 func TestLaterOverrideWins(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
-	c, unsupported := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
-		{TagsToRemove: []string{"source_app", "reporter"}, Dimensions: map[string]string{"mine": "'1'", "x-a.b": "'2'", "1st": "'3'", "le": "'4'", "__name__": "'5'"}},
-		{Name: "requests_total", TagsToRemove: []string{"mine"}, Dimensions: map[string]string{"source_app": "'back'", "x_a_b": "'6'", "source-version": "'7'"}},
-	}})
-	if len(unsupported) != 2 || !strings.Contains(unsupported[0]+unsupported[1], "[__name__]") || !strings.Contains(unsupported[0]+unsupported[1], "[le]") {
+	c, unsupported := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY,
+		Metrics: []*stats.MetricConfig{
+			{
+				TagsToRemove: []string{"source_app", "reporter"},
+				Dimensions: map[string]string{
+					"mine": "'1'", "x-a.b": "'2'", "1st": "'3'", "le": "'4'", "__name__": "'5'",
+				},
+			},
+			{
+				Name: "requests_total", TagsToRemove: []string{"mine"},
+				Dimensions: map[string]string{"source_app": "'back'", "x_a_b": "'6'", "source-version": "'7'"},
+			},
+		}})
+	if len(unsupported) != 2 || !strings.Contains(unsupported[0]+unsupported[1], "[__name__]") ||
+		!strings.Contains(unsupported[0]+unsupported[1], "[le]") {
 		t.Errorf("reported %q", unsupported)
 	}
 	r := httpRecord()
@@ -435,7 +480,8 @@ func TestLaterOverrideWins(t *testing.T) {
 		t.Error(err)
 	}
 	for _, want := range []string{
-		`istio_requests_total{source_workload=`, `source_app="back",source_version="7",`, `connection_security_policy="mutual_tls",_1st="3",x_a_b="6"} 1`,
+		`istio_requests_total{source_workload=`, `source_app="back",source_version="7",`,
+		`connection_security_policy="mutual_tls",_1st="3",x_a_b="6"} 1`,
 		`connection_security_policy="mutual_tls",_1st="3",mine="1",x_a_b="2",le="0.5"} 0`,
 	} {
 		if !strings.Contains(got, want) {
@@ -446,7 +492,8 @@ func TestLaterOverrideWins(t *testing.T) {
 
 func TestCustomHistogramBuckets(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime), Buckets: map[string][]float64{
-		"istiocustom.istio_request_duration": {20, 10}, "istiocustom.istio_res": {1}, "istiocustom.istio_response_bytes": {2}, "istio_request_bytes": {3},
+		"istiocustom.istio_request_duration": {20, 10}, "istiocustom.istio_res": {1},
+		"istiocustom.istio_response_bytes": {2}, "istio_request_bytes": {3},
 	}})
 	c := mustNewChain(t, m, waypointStatsConfig)
 	r := httpRecord()
@@ -457,8 +504,10 @@ func TestCustomHistogramBuckets(t *testing.T) {
 			t.Errorf("%s is missing", want)
 		}
 	}
-	if n := strings.Count(got, `le="0.5"`); n != 1 || strings.Contains(got, `le="2"`) || strings.Contains(got, `le="3"`) {
-		t.Errorf("%d histograms have the default bounds; istio_request_bytes has them, whose name in Envoy does not begin so:\n%s", n, got)
+	if n := strings.Count(got, `le="0.5"`); n != 1 || strings.Contains(got, `le="2"`) ||
+		strings.Contains(got, `le="3"`) {
+		t.Errorf("%d histograms have the default bounds; istio_request_bytes has them, whose name in Envoy does "+
+			"not begin so:\n%s", n, got)
 	}
 }
 

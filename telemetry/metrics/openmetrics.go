@@ -84,7 +84,8 @@ func (o *openMetricsWriter) writeFamilyHeader(declared []byte) {
 		kind = []byte("unknown")
 	}
 	o.seenFamilies[string(written)] = true
-	if help, ok := bytes.CutPrefix(bytes.TrimSuffix(o.pendingHelp, []byte("\n")), append(append([]byte("# HELP "), name...), ' ')); ok {
+	if help, ok := bytes.CutPrefix(bytes.TrimSuffix(o.pendingHelp, []byte("\n")),
+		append(append([]byte("# HELP "), name...), ' ')); ok {
 		o.out = append(append(append(o.out, "# HELP "...), written...), ' ')
 		o.out = append(append(o.out, bytes.ReplaceAll(help, []byte(`"`), []byte(`\"`))...), '\n')
 	}

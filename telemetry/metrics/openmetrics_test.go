@@ -41,7 +41,8 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 	observe(2*time.Hour, "dddd", true)
 
 	kind, text := scrapeWithAccept(t, r.ProxyHandler(), prometheusAcceptHeader)
-	if kind != "application/openmetrics-text; version=1.0.0; charset=utf-8" || !strings.HasSuffix(text, "\n# EOF\n") || strings.Count(text, "# EOF") != 1 {
+	if kind != "application/openmetrics-text; version=1.0.0; charset=utf-8" || !strings.HasSuffix(text, "\n# EOF\n") ||
+		strings.Count(text, "# EOF") != 1 {
 		t.Errorf("%s, end %q", kind, text[max(len(text)-40, 0):])
 	}
 	var got []string
@@ -53,25 +54,31 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 		}
 	}
 	want := []string{
-		`istio_request_duration_milliseconds_bucket 25"} 2 {trace_id="bbbb"} 20 ` + exemplarTimestamp(20*time.Millisecond),
-		`istio_request_duration_milliseconds_bucket +Inf"} 4 {trace_id="dddd"} 7200000 ` + exemplarTimestamp(2*time.Hour),
+		`istio_request_duration_milliseconds_bucket 25"} 2 {trace_id="bbbb"} 20 ` +
+			exemplarTimestamp(20*time.Millisecond),
+		`istio_request_duration_milliseconds_bucket +Inf"} 4 {trace_id="dddd"} 7200000 ` +
+			exemplarTimestamp(2*time.Hour),
 	}
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("exemplars\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 
 	for accept, open := range map[string]bool{
-		"": false, "*/*": false, "text/plain": false, "text/html,*/*;q=0.8": false, "text/plain;version=0.0.4;q=0.5,application/openmetrics-text;q=0.4": false,
-		"application/openmetrics-text": true, prometheusAcceptHeader: true,
+		"": false, "*/*": false, "text/plain": false, "text/html,*/*;q=0.8": false,
+		"text/plain;version=0.0.4;q=0.5,application/openmetrics-text;q=0.4": false,
+		"application/openmetrics-text":                                      true, prometheusAcceptHeader: true,
 		// with native histograms on: we have no protobuf
-		"application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.7," + prometheusAcceptHeader: true,
+		"application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.7," +
+			prometheusAcceptHeader: true,
 	} {
-		if kind, _ := scrapeWithAccept(t, r.ProxyHandler(), accept); strings.HasPrefix(kind, "application/openmetrics-text") != open {
+		if kind, _ := scrapeWithAccept(t, r.ProxyHandler(),
+			accept); strings.HasPrefix(kind, "application/openmetrics-text") != open {
 			t.Errorf("%q is answered with %s", accept, kind)
 		}
 	}
 	kind, text = scrapeWithAccept(t, r.ProxyHandler(), "text/plain")
-	if kind != "text/plain; version=0.0.4; charset=utf-8" || strings.Contains(text, "trace_id") || strings.Contains(text, "EOF") {
+	if kind != "text/plain; version=0.0.4; charset=utf-8" || strings.Contains(text, "trace_id") ||
+		strings.Contains(text, "EOF") {
 		t.Errorf("the text format is not as it was: %s", kind)
 	}
 }
@@ -84,7 +91,9 @@ func exemplarTimestamp(after time.Duration) string {
 func TestOpenMetricsKeepsSampleNames(t *testing.T) {
 	r := NewRegistry(MeshOptions{}, nil)
 	r.Stats.Counter("cluster_manager.cds.update_success").Inc()
-	r.Proxy.MustRegister(prometheus.NewCounter(prometheus.CounterOpts{Name: "waypoint_things_total", Help: `Things, "quoted".`}),
+	r.Proxy.MustRegister(prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "waypoint_things_total", Help: `Things, "quoted".`,
+	}),
 		prometheus.NewGauge(prometheus.GaugeOpts{Name: "waypoint_size", Help: "Size."}))
 	_, text := scrapeWithAccept(t, r.MergedHandler(), prometheusAcceptHeader)
 	for _, want := range []string{
@@ -112,7 +121,8 @@ func TestOpenMetricsFamiliesAreUnique(t *testing.T) {
 			families[name] = true
 		}
 	}
-	if !strings.Contains(text, "# TYPE istio_agent_go_memstats_alloc_bytes_total counter\nistio_agent_go_memstats_alloc_bytes_total ") {
+	if !strings.Contains(text,
+		"# TYPE istio_agent_go_memstats_alloc_bytes_total counter\nistio_agent_go_memstats_alloc_bytes_total ") {
 		t.Errorf("no bytes of memory in\n%s", text)
 	}
 }
@@ -125,7 +135,8 @@ func TestExemplarsAreBounded(t *testing.T) {
 	for i := range 600 {
 		for _, d := range defaultBucketBounds {
 			x := httpRecord()
-			x.ResponseCode, x.TraceID, x.Sampled, x.Duration = i, "aaaa", true, telemetry.Took(time.Duration(d*float64(time.Millisecond)))
+			x.ResponseCode, x.TraceID, x.Sampled, x.Duration = i, "aaaa", true,
+				telemetry.Took(time.Duration(d*float64(time.Millisecond)))
 			c.ObserveHTTP(&x)
 		}
 	}

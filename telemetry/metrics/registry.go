@@ -50,8 +50,12 @@ func NewRegistry(o MeshOptions, log *slog.Logger) *Registry {
 	r := &Registry{
 		Mesh: NewMesh(o), Stats: NewStats(), Decisions: NewDecisions(time.Now), Routes: &Routes{},
 		proxy: prometheus.NewRegistry(), agent: prometheus.NewRegistry(), log: log,
-		scrapeFailures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "scrape_failures_total", Help: "Failed metrics scrapes, by source."}, []string{"type"}),
-		scrapeCount:    prometheus.NewCounter(prometheus.CounterOpts{Name: "scrapes_total", Help: "Scrapes of the merged metrics endpoint."}),
+		scrapeFailures: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "scrape_failures_total", Help: "Failed metrics scrapes, by source.",
+		}, []string{"type"}),
+		scrapeCount: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "scrapes_total", Help: "Scrapes of the merged metrics endpoint.",
+		}),
 	}
 	r.Proxy, r.Agent = r.proxy, prometheus.WrapRegistererWithPrefix(AgentPrefix, r.agent)
 	r.Agent.MustRegister(r.scrapeFailures, r.scrapeCount,

@@ -25,7 +25,10 @@ func TestStatsOutputFormats(t *testing.T) {
 	s.GaugeFunc(func() uint64 { return 42 }, "server.uptime")
 
 	var text, prom, js strings.Builder
-	for _, err := range []error{s.WriteText(&text, nil), s.WritePrometheus(&prom), s.WriteJSON(&js, func(n string) bool { return n == "server.uptime" })} {
+	for _, err := range []error{
+		s.WriteText(&text, nil), s.WritePrometheus(&prom),
+		s.WriteJSON(&js, func(n string) bool { return n == "server.uptime" }),
+	} {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,7 +62,8 @@ envoy_server_uptime{} 42
 			Value int
 		}
 	}
-	if err := json.Unmarshal([]byte(js.String()), &parsed); err != nil || len(parsed.Stats) != 1 || parsed.Stats[0].Value != 42 {
+	if err := json.Unmarshal([]byte(js.String()), &parsed); err != nil || len(parsed.Stats) != 1 ||
+		parsed.Stats[0].Value != 42 {
 		t.Errorf("JSON %s: %v", js.String(), err)
 	}
 	if v, ok := s.Lookup("server.uptime"); !ok || v != 42 {
@@ -85,7 +89,8 @@ func scrape(t *testing.T, h http.Handler, encoding string) string {
 		t.Fatal(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
-	if resp.StatusCode != http.StatusOK || !strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain; version=0.0.4") {
+	if resp.StatusCode != http.StatusOK ||
+		!strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain; version=0.0.4") {
 		t.Errorf("status %d, content type %q", resp.StatusCode, resp.Header.Get("Content-Type"))
 	}
 	body := io.Reader(resp.Body)
@@ -113,7 +118,10 @@ func TestProxyAndMergedHandlers(t *testing.T) {
 	mustNewChain(t, r.Mesh, waypointStatsConfig).ObserveHTTP(&rec)
 
 	proxy := scrape(t, r.ProxyHandler(), "identity")
-	for _, want := range []string{"istio_requests_total{", `istio_build{component="proxy",tag="1.31.4"} 1`, "envoy_cluster_manager_cds_update_success{} 1", "waypoint_config_age_seconds 0"} {
+	for _, want := range []string{
+		"istio_requests_total{", `istio_build{component="proxy",tag="1.31.4"} 1`,
+		"envoy_cluster_manager_cds_update_success{} 1", "waypoint_config_age_seconds 0",
+	} {
 		if !strings.Contains(proxy, want) {
 			t.Errorf("15090 lacks %s", want)
 		}
@@ -122,7 +130,10 @@ func TestProxyAndMergedHandlers(t *testing.T) {
 		t.Error("15090 shows agent metrics, or HELP lines")
 	}
 	merged := scrape(t, r.MergedHandler(), "gzip")
-	for _, want := range []string{"istio_agent_go_goroutines ", "istio_agent_process_cpu_seconds_total ", "istio_agent_istiod_connection_failures 0", "istio_agent_scrapes_total 1", "istio_requests_total{"} {
+	for _, want := range []string{
+		"istio_agent_go_goroutines ", "istio_agent_process_cpu_seconds_total ",
+		"istio_agent_istiod_connection_failures 0", "istio_agent_scrapes_total 1", "istio_requests_total{",
+	} {
 		if !strings.Contains(merged, want) {
 			t.Errorf("15020 lacks %s", want)
 		}
@@ -152,7 +163,8 @@ func TestFailingCollectorIsIsolated(t *testing.T) {
 	if got := scrape(t, r.ProxyHandler(), "identity"); !strings.Contains(got, "istio_build{") {
 		t.Error("the other metrics are missing")
 	}
-	if got := scrape(t, r.MergedHandler(), "identity"); !strings.Contains(got, `istio_agent_scrape_failures_total{type="envoy"} 1`) {
+	if got := scrape(t, r.MergedHandler(),
+		"identity"); !strings.Contains(got, `istio_agent_scrape_failures_total{type="envoy"} 1`) {
 		t.Errorf("the failure is not counted:\n%s", got)
 	}
 }

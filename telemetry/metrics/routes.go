@@ -114,7 +114,10 @@ func (t *Routes) getOrCreateCounters(k RouteKey) *routeCounters {
 }
 
 func routeKeyFor(r *telemetry.Record) RouteKey {
-	k := RouteKey{Service: r.CalledService(), Backend: r.BackendService(), Port: r.DownstreamLocal.Port(), Route: cmp.Or(r.RouteName, "-")}
+	k := RouteKey{
+		Service: r.CalledService(), Backend: r.BackendService(), Port: r.DownstreamLocal.Port(),
+		Route: cmp.Or(r.RouteName, "-"),
+	}
 	if r.Protocol == "" {
 		k.Route = "tcp"
 	}
@@ -167,7 +170,8 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 		counts = append(counts, r)
 	}
 	slices.SortFunc(counts, func(a, b RouteCounts) int {
-		return cmp.Or(cmp.Compare(b.Requests, a.Requests), cmp.Compare(a.Service, b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route), cmp.Compare(a.Backend, b.Backend))
+		return cmp.Or(cmp.Compare(b.Requests, a.Requests), cmp.Compare(a.Service, b.Service),
+			cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route), cmp.Compare(a.Backend, b.Backend))
 	})
 	return counts, since
 }

@@ -28,8 +28,10 @@ func TestDurationBuckets(t *testing.T) {
 func TestRoutesCountOnlyWhileWatched(t *testing.T) {
 	r := &Routes{}
 	request := func(code int, d time.Duration, change ...func(*telemetry.Record)) {
-		x := telemetry.Record{Protocol: telemetry.HTTP11, ResponseCode: code, RouteName: "cart.0", Duration: telemetry.Took(d),
-			Service: &telemetry.Service{Host: "cart.shop.svc.cluster.local"}, DownstreamLocal: netip.MustParseAddrPort("10.0.0.1:80")}
+		x := telemetry.Record{Protocol: telemetry.HTTP11, ResponseCode: code, RouteName: "cart.0",
+			Duration:        telemetry.Took(d),
+			Service:         &telemetry.Service{Host: "cart.shop.svc.cluster.local"},
+			DownstreamLocal: netip.MustParseAddrPort("10.0.0.1:80")}
 		for _, c := range change {
 			c(&x)
 		}
@@ -47,13 +49,17 @@ func TestRoutesCountOnlyWhileWatched(t *testing.T) {
 	request(200, time.Millisecond, func(x *telemetry.Record) { x.GRPC, x.GRPCStatus = true, telemetry.GRPC(14) })
 	request(403, time.Second, func(x *telemetry.Record) { x.Authz = telemetry.Authz{Verdict: &telemetry.Verdict{}} })
 	request(0, time.Second, func(x *telemetry.Record) {
-		*x = telemetry.Record{FilterChain: "inbound-vip|9000|tcp|db.shop.svc.cluster.local", DownstreamLocal: netip.MustParseAddrPort("10.0.0.1:9000")}
+		*x = telemetry.Record{
+			FilterChain:     "inbound-vip|9000|tcp|db.shop.svc.cluster.local",
+			DownstreamLocal: netip.MustParseAddrPort("10.0.0.1:9000"),
+		}
 	})
 	got, since := r.Snapshot()
 	if time.Since(since) > time.Minute {
 		t.Errorf("since %v", since)
 	}
-	want := "[{{cart.shop.svc.cluster.local 80 cart.0 } 5 2 1 [{103 2} {1023 2}]} {{db.shop.svc.cluster.local 9000 tcp } 1 0 0 [{0 1}]}]"
+	want := "[{{cart.shop.svc.cluster.local 80 cart.0 } 5 2 1 [{103 2} {1023 2}]} {{db.shop.svc.cluster.local 9000 " +
+		"tcp } 1 0 0 [{0 1}]}]"
 	if fmt.Sprint(got) != want {
 		t.Errorf("got  %v\nwant %v", got, want)
 	}
@@ -86,7 +92,8 @@ func TestRoutesCountUnderTheCalledService(t *testing.T) {
 	r.Observe(&record)
 
 	routes, _ := r.Snapshot()
-	if want := (RouteKey{Service: "payments", Route: "-", Backend: "canary"}); len(routes) != 1 || routes[0].RouteKey != want {
+	if want := (RouteKey{Service: "payments", Route: "-", Backend: "canary"}); len(routes) != 1 ||
+		routes[0].RouteKey != want {
 		t.Errorf("routes = %+v, want only %+v", routes, want)
 	}
 	want := CallerCounts{CallerKey{"web", "payments"}, 2, 1, 1, "shop/deny"}

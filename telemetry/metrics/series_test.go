@@ -13,7 +13,9 @@ import (
 )
 
 func statsConfigWith(metrics ...*stats.MetricConfig) *stats.PluginConfig {
-	return &stats.PluginConfig{DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: metrics}
+	return &stats.PluginConfig{
+		DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: metrics,
+	}
 }
 
 // A series that several kinds of requests make up does not fall when one of them is seen no more: Prometheus would take that for a restart,
@@ -40,8 +42,10 @@ func TestCountersNeverDecrease(t *testing.T) {
 		observe(c, 200, "/c")
 		got := renderMetrics(t, m)
 		for _, want := range []string{
-			fmt.Sprintf(`grpc_response_status="",response_flags="-",connection_security_policy="mutual_tls"} %d`+"\n", 201+i),
-			fmt.Sprintf(`istio_request_duration_milliseconds_count{%s} %d`+"\n", renderLabels(append(peerLabels(ptr(httpRecord()), false), httpLabels(ptr(httpRecord()))...)), 101+i),
+			fmt.Sprintf(`grpc_response_status="",response_flags="-",connection_security_policy="mutual_tls"} %d`+"\n",
+				201+i),
+			fmt.Sprintf(`istio_request_duration_milliseconds_count{%s} %d`+"\n",
+				renderLabels(append(peerLabels(ptr(httpRecord()), false), httpLabels(ptr(httpRecord()))...)), 101+i),
 		} {
 			if !strings.Contains(got, want) {
 				t.Fatalf("after %d minutes there is no %s", i+1, want)
@@ -50,11 +54,14 @@ func TestCountersNeverDecrease(t *testing.T) {
 	}
 
 	// The same when the configuration changes in what does not concern a metric.
-	c = mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{Name: "requests_total", TagsToRemove: []string{"response_code"}}, &stats.MetricConfig{Name: "response_bytes", Drop: true}))
+	c = mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{
+		Name: "requests_total", TagsToRemove: []string{"response_code"},
+	}, &stats.MetricConfig{Name: "response_bytes", Drop: true}))
 	for i := range 15 {
 		now = now.Add(time.Minute)
 		observe(c, 200, "/c")
-		if got, want := renderMetrics(t, m), fmt.Sprintf(`connection_security_policy="mutual_tls"} %d`+"\n", 226+i); !strings.Contains(got, want) {
+		if got, want := renderMetrics(t, m),
+			fmt.Sprintf(`connection_security_policy="mutual_tls"} %d`+"\n", 226+i); !strings.Contains(got, want) {
 			t.Fatalf("%d minutes after the change there is no %s", i+1, want)
 		}
 	}
@@ -83,7 +90,8 @@ func TestSeriesOfDailyClientIsKept(t *testing.T) {
 	observe(201)
 	observe(202)
 	got := renderMetrics(t, m)
-	if strings.Contains(got, `response_code="200"`) || !strings.Contains(got, `response_code="201"`) || !strings.Contains(got, `response_code="202"`) {
+	if strings.Contains(got, `response_code="200"`) || !strings.Contains(got, `response_code="201"`) ||
+		!strings.Contains(got, `response_code="202"`) {
 		t.Errorf("no room was made:\n%s", got)
 	}
 }
@@ -101,7 +109,9 @@ func checkReplacedServiceIsReleased(t *testing.T, every time.Duration, scraped b
 	c := mustNewChain(t, m, statsConfigWith())
 	freed := make(chan struct{})
 	observe := func(watch bool) {
-		service := &telemetry.Service{Host: reviewsService.Host, Name: reviewsService.Name, Namespace: reviewsService.Namespace}
+		service := &telemetry.Service{
+			Host: reviewsService.Host, Name: reviewsService.Name, Namespace: reviewsService.Namespace,
+		}
 		if watch {
 			runtime.AddCleanup(service, func(ch chan struct{}) { close(ch) }, freed)
 		}
@@ -146,13 +156,16 @@ func TestRemovedLabelsReduceCardinality(t *testing.T) {
 // What an override says of a label of Istio's is for the metrics that have it: TCP sessions have no response_code, and do not get one.
 func TestOverrideDoesNotAddStandardLabel(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
-	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{Dimensions: map[string]string{"response_code": "'2xx'", "mine": "'1'"}}))
+	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{
+		Dimensions: map[string]string{"response_code": "'2xx'", "mine": "'1'"},
+	}))
 	r := httpRecord()
 	c.ObserveHTTP(&r)
 	conn := c.OpenTCP(&r)
 	conn.Close(&r)
 	for line := range strings.Lines(renderMetrics(t, m)) {
-		if strings.HasPrefix(line, "istio_tcp") && (strings.Contains(line, "response_code") || !strings.Contains(line, `mine="1"`)) ||
+		if strings.HasPrefix(line, "istio_tcp") &&
+			(strings.Contains(line, "response_code") || !strings.Contains(line, `mine="1"`)) ||
 			strings.HasPrefix(line, "istio_requests_total") && !strings.Contains(line, `response_code="2xx"`) {
 			t.Error(line)
 		}
@@ -162,7 +175,8 @@ func TestOverrideDoesNotAddStandardLabel(t *testing.T) {
 // Configurations that add the same labels in another order have the same series: Prometheus refuses a series that is there twice.
 func TestAddedLabelsAreSorted(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
-	x, y := &stats.MetricConfig{Dimensions: map[string]string{"x": "'1'"}}, &stats.MetricConfig{Dimensions: map[string]string{"y": "'2'"}}
+	x, y := &stats.MetricConfig{Dimensions: map[string]string{"x": "'1'"}},
+		&stats.MetricConfig{Dimensions: map[string]string{"y": "'2'"}}
 	r := httpRecord()
 	mustNewChain(t, m, statsConfigWith(x, y)).ObserveHTTP(&r)
 	mustNewChain(t, m, statsConfigWith(y, x)).ObserveHTTP(&r)

@@ -166,7 +166,8 @@ func newStat(template string, values []string) *stat {
 		}
 		tag, tail, closed := strings.Cut(after, "}")
 		if !closed || n >= len(values) {
-			panic(fmt.Sprintf("metrics: stat %q was given the wrong number of label values (%d)", template, len(values)))
+			panic(fmt.Sprintf("metrics: stat %q was given the wrong number of label values (%d)",
+				template, len(values)))
 		}
 		st.tags = append(st.tags, labelPair{tag, values[n]})
 		name.WriteString(strings.ReplaceAll(values[n], ":", "_")) // as Envoy: a colon ends the name in text

@@ -12,7 +12,10 @@ var istioTagExtractors = []struct {
 	tag string
 	re  *regexp.Regexp
 }{
-	{"http_conn_manager_prefix", regexp.MustCompile(`^http\.(((?:[_.[:digit:]\w]*|[_\[\]aAbBcCdDeEfF[:digit:]\w\:]*));\.)`)},
+	{
+		"http_conn_manager_prefix",
+		regexp.MustCompile(`^http\.(((?:[_.[:digit:]\w]*|[_\[\]aAbBcCdDeEfF[:digit:]\w\:]*));\.)`),
+	},
 	{"tcp_prefix", regexp.MustCompile(`^tcp\.((.*?)\.)\w+?$`)},
 	{"authz_enforce_result", regexp.MustCompile(`rbac(\.(allowed|denied))`)},
 	{"authz_dry_run_action", regexp.MustCompile(`(\.istio_dry_run_(allow|deny)_)`)},
@@ -28,7 +31,10 @@ func (s *Stats) EnvoyCounter(name string) *Counter {
 	st := s.byKey[k]
 	if st == nil {
 		family, tags := extractTags(name)
-		st = &stat{name: strings.ReplaceAll(name, ":", "_"), promFamily: family, tags: tags, labels: renderLabels(tags), counter: &Counter{}}
+		st = &stat{
+			name: strings.ReplaceAll(name, ":", "_"), promFamily: family, tags: tags, labels: renderLabels(tags),
+			counter: &Counter{},
+		}
 		s.byKey[k] = st
 	}
 	return st.counter

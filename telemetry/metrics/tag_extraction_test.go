@@ -11,9 +11,11 @@ func TestTagExtractionMatchesEnvoy(t *testing.T) {
 	for _, name := range []string{
 		"http.inbound_0.0.0.0_5000;.rbac.allowed", "http.inbound_0.0.0.0_5000;.rbac.denied",
 		"http.inbound_0.0.0.0_5000;.rbac.istio_dry_run_deny_.policy.p.shadow_denied",
-		"http.inbound_0.0.0.0_5000;.rbac.istio_dry_run_deny_.shadow_allowed", "http.inbound_0.0.0.0_5000;.rbac.istio_dry_run_deny_.shadow_denied",
+		"http.inbound_0.0.0.0_5000;.rbac.istio_dry_run_deny_.shadow_allowed",
+		"http.inbound_0.0.0.0_5000;.rbac.istio_dry_run_deny_.shadow_denied",
 		"http.inbound_0.0.0.0_5000;.rbac.policy.p.allowed",
-		"tcp.rbac.allowed", "tcp.rbac.denied", "tcp.rbac.istio_dry_run_allow_.shadow_allowed", "tcp.rbac.istio_dry_run_allow_.shadow_denied",
+		"tcp.rbac.allowed", "tcp.rbac.denied", "tcp.rbac.istio_dry_run_allow_.shadow_allowed",
+		"tcp.rbac.istio_dry_run_allow_.shadow_denied",
 	} {
 		s.EnvoyCounter(name).Inc()
 		if n, ok := s.Lookup(name); !ok || n != 1 || s.EnvoyCounter(name).Value() != 1 {

@@ -45,7 +45,10 @@ func New(g *corev3.GrpcService, h *corev3.HttpService, o httpservice.Options) (*
 		if err != nil {
 			return nil, fmt.Errorf("http_service.%w", err)
 		}
-		return &Collector{Timeout: client.Timeout, Close: client.Close, getTransport: func() (Way, error) { return HTTP{client}, nil }}, nil
+		return &Collector{
+			Timeout: client.Timeout, Close: client.Close,
+			getTransport: func() (Way, error) { return HTTP{client}, nil },
+		}, nil
 	}
 	if g == nil {
 		return nil, errors.New("grpc_service or http_service is required")
@@ -75,7 +78,8 @@ func Logs(ctx context.Context, transport Way, request *logspb.ExportLogsServiceR
 	if err := transport.export(ctx, logspb.LogsService_Export_FullMethodName, request, response); err != nil {
 		return err
 	}
-	return partialSuccessError(response.GetPartialSuccess().GetRejectedLogRecords(), response.GetPartialSuccess().GetErrorMessage())
+	return partialSuccessError(response.GetPartialSuccess().GetRejectedLogRecords(),
+		response.GetPartialSuccess().GetErrorMessage())
 }
 
 // Traces sends spans once.
@@ -84,7 +88,8 @@ func Traces(ctx context.Context, transport Way, request *tracepb.ExportTraceServ
 	if err := transport.export(ctx, tracepb.TraceService_Export_FullMethodName, request, response); err != nil {
 		return err
 	}
-	return partialSuccessError(response.GetPartialSuccess().GetRejectedSpans(), response.GetPartialSuccess().GetErrorMessage())
+	return partialSuccessError(response.GetPartialSuccess().GetRejectedSpans(),
+		response.GetPartialSuccess().GetErrorMessage())
 }
 
 func partialSuccessError(items int64, message string) error {
@@ -101,7 +106,8 @@ type GRPC struct {
 }
 
 func (g GRPC) export(ctx context.Context, method string, request, response proto.Message) error {
-	err := g.Conn.Invoke(metadata.NewOutgoingContext(ctx, g.Headers), method, request, response, grpc.WaitForReady(true))
+	err := g.Conn.Invoke(metadata.NewOutgoingContext(ctx, g.Headers), method, request, response,
+		grpc.WaitForReady(true))
 	if err != nil && ctx.Err() != nil {
 		g.Conn.Renew()
 	}

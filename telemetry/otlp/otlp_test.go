@@ -39,11 +39,19 @@ type fakeCollector struct {
 }
 
 func (c *fakeCollector) logsResponse() *logspb.ExportLogsServiceResponse {
-	return &logspb.ExportLogsServiceResponse{PartialSuccess: &logspb.ExportLogsPartialSuccess{RejectedLogRecords: c.rejectedCount, ErrorMessage: c.errorMessage}}
+	return &logspb.ExportLogsServiceResponse{
+		PartialSuccess: &logspb.ExportLogsPartialSuccess{
+			RejectedLogRecords: c.rejectedCount, ErrorMessage: c.errorMessage,
+		},
+	}
 }
 
 func (c *fakeCollector) traceResponse() *tracepb.ExportTraceServiceResponse {
-	return &tracepb.ExportTraceServiceResponse{PartialSuccess: &tracepb.ExportTracePartialSuccess{RejectedSpans: c.rejectedCount, ErrorMessage: c.errorMessage}}
+	return &tracepb.ExportTraceServiceResponse{
+		PartialSuccess: &tracepb.ExportTracePartialSuccess{
+			RejectedSpans: c.rejectedCount, ErrorMessage: c.errorMessage,
+		},
+	}
 }
 
 func (c *fakeCollector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -68,11 +76,15 @@ type (
 	traceService struct{ *fakeCollector }
 )
 
-func (l logsService) Export(context.Context, *logspb.ExportLogsServiceRequest) (*logspb.ExportLogsServiceResponse, error) {
+func (l logsService) Export(
+	context.Context, *logspb.ExportLogsServiceRequest,
+) (*logspb.ExportLogsServiceResponse, error) {
 	return l.logsResponse(), l.grpcErr
 }
 
-func (t traceService) Export(context.Context, *tracepb.ExportTraceServiceRequest) (*tracepb.ExportTraceServiceResponse, error) {
+func (t traceService) Export(
+	context.Context, *tracepb.ExportTraceServiceRequest,
+) (*tracepb.ExportTraceServiceResponse, error) {
 	return t.traceResponse(), t.grpcErr
 }
 
@@ -99,7 +111,9 @@ func newHTTPTransport(t *testing.T, c *fakeCollector, path string) Way {
 	t.Helper()
 	s := httptest.NewServer(c)
 	t.Cleanup(s.Close)
-	client, err := httpservice.NewFor("collector", path, "", httpservice.Options{Dial: func(string) (httpservice.Dialer, error) { return dialerTo(s.Listener.Addr().String()), nil }})
+	client, err := httpservice.NewFor("collector", path, "", httpservice.Options{
+		Dial: func(string) (httpservice.Dialer, error) { return dialerTo(s.Listener.Addr().String()), nil },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,9 +144,12 @@ func TestRetryableGRPCCodes(t *testing.T) {
 	c := &fakeCollector{}
 	transport := newGRPCTransport(t, c)
 	for code, want := range map[codes.Code]string{
-		codes.OK: "taken", codes.Canceled: "again", codes.Unknown: "refused", codes.InvalidArgument: "refused", codes.DeadlineExceeded: "again",
-		codes.NotFound: "refused", codes.AlreadyExists: "refused", codes.PermissionDenied: "refused", codes.Unauthenticated: "refused",
-		codes.ResourceExhausted: "refused", codes.FailedPrecondition: "refused", codes.Aborted: "again", codes.OutOfRange: "again",
+		codes.OK: "taken", codes.Canceled: "again", codes.Unknown: "refused", codes.InvalidArgument: "refused",
+		codes.DeadlineExceeded: "again",
+		codes.NotFound:         "refused", codes.AlreadyExists: "refused", codes.PermissionDenied: "refused",
+		codes.Unauthenticated:   "refused",
+		codes.ResourceExhausted: "refused", codes.FailedPrecondition: "refused", codes.Aborted: "again",
+		codes.OutOfRange:    "again",
 		codes.Unimplemented: "refused", codes.Internal: "refused", codes.Unavailable: "again", codes.DataLoss: "again",
 	} {
 		for _, delay := range []time.Duration{0, 7 * time.Second} {
@@ -153,7 +170,8 @@ func TestRetryableGRPCCodes(t *testing.T) {
 			if got := describeOutcome(Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{})); got != want {
 				t.Errorf("logs, %v with a delay of %v: %s, want %s", code, delay, got, want)
 			}
-			if got := describeOutcome(Traces(t.Context(), transport, &tracepb.ExportTraceServiceRequest{})); got != want {
+			if got := describeOutcome(Traces(t.Context(), transport,
+				&tracepb.ExportTraceServiceRequest{})); got != want {
 				t.Errorf("traces, %v with a delay of %v: %s, want %s", code, delay, got, want)
 			}
 		}
@@ -169,9 +187,12 @@ func TestRetryableHTTPStatuses(t *testing.T) {
 		after  string
 		want   string
 	}{
-		{200, "", "taken"}, {202, "", "taken"}, {302, "", "refused"}, {400, "", "refused"}, {401, "5", "refused"}, {404, "", "refused"}, {408, "", "refused"},
-		{413, "", "refused"}, {429, "", "again after 0s"}, {429, "7", "again after 7s"}, {500, "", "refused"}, {501, "", "refused"}, {502, "", "again after 0s"},
-		{503, "soon", "again after 0s"}, {503, "-5", "again after 0s"}, {503, "Mon, 02 Jan 2006 15:04:05 GMT", "again after 0s"}, {504, "600", "again after 10m0s"},
+		{200, "", "taken"}, {202, "", "taken"}, {302, "", "refused"}, {400, "", "refused"}, {401, "5", "refused"},
+		{404, "", "refused"}, {408, "", "refused"},
+		{413, "", "refused"}, {429, "", "again after 0s"}, {429, "7", "again after 7s"}, {500, "", "refused"},
+		{501, "", "refused"}, {502, "", "again after 0s"},
+		{503, "soon", "again after 0s"}, {503, "-5", "again after 0s"},
+		{503, "Mon, 02 Jan 2006 15:04:05 GMT", "again after 0s"}, {504, "600", "again after 10m0s"},
 	} {
 		c.httpStatus, c.retryAfter = k.status, k.after
 		if got := describeOutcome(Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{})); got != k.want {
@@ -180,7 +201,8 @@ func TestRetryableHTTPStatuses(t *testing.T) {
 	}
 	c.httpStatus, c.retryAfter = 503, soon
 	var later *delivery.Later
-	if err := Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{}); !errors.As(err, &later) || later.After < 20*time.Second || later.After > 30*time.Second {
+	if err := Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{}); !errors.As(err, &later) ||
+		later.After < 20*time.Second || later.After > 30*time.Second {
 		t.Errorf("Retry-After %s: %v", soon, later)
 	}
 }
@@ -188,14 +210,18 @@ func TestRetryableHTTPStatuses(t *testing.T) {
 // partial_success is read over both protocols, for logs and spans. An answer that is none says nothing against the status.
 func TestPartialSuccessIsReported(t *testing.T) {
 	for want, c := range map[string]*fakeCollector{
-		"taken": {}, "3 rejected: too old": {rejectedCount: 3, errorMessage: "too old"}, "0 rejected: use v2": {errorMessage: "use v2"}, "2 rejected: ": {rejectedCount: 2},
+		"taken": {}, "3 rejected: too old": {rejectedCount: 3, errorMessage: "too old"},
+		"0 rejected: use v2": {errorMessage: "use v2"}, "2 rejected: ": {rejectedCount: 2},
 	} {
 		c.httpStatus = http.StatusOK
 		g := newGRPCTransport(t, c)
 		for name, err := range map[string]error{
-			"logs over gRPC": Logs(t.Context(), g, &logspb.ExportLogsServiceRequest{}), "traces over gRPC": Traces(t.Context(), g, &tracepb.ExportTraceServiceRequest{}),
-			"logs over HTTP":   Logs(t.Context(), newHTTPTransport(t, c, "/v1/logs"), &logspb.ExportLogsServiceRequest{}),
-			"traces over HTTP": Traces(t.Context(), newHTTPTransport(t, c, "/v1/traces"), &tracepb.ExportTraceServiceRequest{}),
+			"logs over gRPC":   Logs(t.Context(), g, &logspb.ExportLogsServiceRequest{}),
+			"traces over gRPC": Traces(t.Context(), g, &tracepb.ExportTraceServiceRequest{}),
+			"logs over HTTP": Logs(t.Context(), newHTTPTransport(t, c, "/v1/logs"),
+				&logspb.ExportLogsServiceRequest{}),
+			"traces over HTTP": Traces(t.Context(), newHTTPTransport(t, c, "/v1/traces"),
+				&tracepb.ExportTraceServiceRequest{}),
 		} {
 			if got := describeOutcome(err); got != want {
 				t.Errorf("%s: %s, want %s", name, got, want)
@@ -204,7 +230,8 @@ func TestPartialSuccessIsReported(t *testing.T) {
 	}
 	for _, body := range []string{"", "ok", "{}", "<html></html>"} {
 		c := &fakeCollector{httpStatus: http.StatusOK, rawBody: []byte(body)}
-		if err := Logs(t.Context(), newHTTPTransport(t, c, "/v1/logs"), &logspb.ExportLogsServiceRequest{}); err != nil {
+		if err := Logs(t.Context(), newHTTPTransport(t, c, "/v1/logs"),
+			&logspb.ExportLogsServiceRequest{}); err != nil {
 			t.Errorf("the answer %s: %v", strconv.Quote(body), err)
 		}
 	}

@@ -26,10 +26,12 @@ func (f Filter) Check() error {
 	if f.Status == "" || f.Status == statusDenied || f.Status == statusFailed {
 		return nil
 	}
-	if n, err := strconv.Atoi(strings.TrimSuffix(strings.ToLower(f.Status), "xx")); err == nil && (n >= 1 && n <= 5 || n >= 100 && n <= 599) {
+	if n, err := strconv.Atoi(strings.TrimSuffix(strings.ToLower(f.Status), "xx")); err == nil &&
+		(n >= 1 && n <= 5 || n >= 100 && n <= 599) {
 		return nil
 	}
-	return fmt.Errorf("invalid status %q: must be a status code such as 503, a class such as 5xx, denied or failed", f.Status)
+	return fmt.Errorf("invalid status %q: must be a status code such as 503, a class such as 5xx, denied or failed",
+		f.Status)
 }
 
 const (
@@ -41,7 +43,8 @@ const (
 func (f Filter) Match(r *telemetry.Record) bool {
 	return (containsFold(r.CalledService(), f.Service) || containsFold(r.BackendService(), f.Service)) &&
 		(strings.HasPrefix(r.Path, f.Path) || strings.HasPrefix(r.OriginalPath(), f.Path)) &&
-		(containsFold(r.PeerPrincipal, f.Client) || containsFold(r.DownstreamRemote.Addr().String(), f.Client)) && f.matchesStatus(r) &&
+		(containsFold(r.PeerPrincipal, f.Client) || containsFold(r.DownstreamRemote.Addr().String(), f.Client)) &&
+		f.matchesStatus(r) &&
 		(f.Cause == "" || r.Failure != nil && r.Failure.Cause.String() == f.Cause)
 }
 
@@ -57,7 +60,8 @@ func (f Filter) matchesStatus(r *telemetry.Record) bool {
 	case statusDenied:
 		return isDenied
 	case statusFailed:
-		return isDenied || r.Failure != nil || r.Flags != 0 || r.ResponseCode >= 400 || r.Protocol != "" && r.ResponseCode == 0
+		return isDenied || r.Failure != nil || r.Flags != 0 || r.ResponseCode >= 400 ||
+			r.Protocol != "" && r.ResponseCode == 0
 	}
 	code := strconv.Itoa(r.ResponseCode)
 	class, isClass := strings.CutSuffix(strings.ToLower(f.Status), "xx")

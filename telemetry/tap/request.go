@@ -52,8 +52,10 @@ type Request struct {
 func newRequest(r *telemetry.Record) *Request {
 	took, _ := r.Duration.Get()
 	out := &Request{
-		At: r.Start, Method: truncatedCopy(r.Method), Path: truncatedCopy(r.OriginalPath()), Host: truncatedCopy(r.Authority), Protocol: string(r.Protocol),
-		Client: truncatedCopy(r.PeerPrincipal), Service: truncatedCopy(r.CalledService()), Backend: truncatedCopy(r.BackendService()), Port: r.DownstreamLocal.Port(), Route: truncatedCopy(r.RouteName),
+		At: r.Start, Method: truncatedCopy(r.Method), Path: truncatedCopy(r.OriginalPath()),
+		Host: truncatedCopy(r.Authority), Protocol: string(r.Protocol),
+		Client: truncatedCopy(r.PeerPrincipal), Service: truncatedCopy(r.CalledService()),
+		Backend: truncatedCopy(r.BackendService()), Port: r.DownstreamLocal.Port(), Route: truncatedCopy(r.RouteName),
 		Endpoint: truncatedCopy(r.UpstreamHost), Status: r.ResponseCode, Millis: float64(took.Microseconds()) / 1000,
 		Received: r.BytesReceived, Sent: r.BytesSent, ID: truncatedCopy(r.RequestID), Trace: truncatedCopy(r.TraceID),
 	}

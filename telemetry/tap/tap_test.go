@@ -13,9 +13,11 @@ import (
 
 func newRecord(change func(*telemetry.Record)) *telemetry.Record {
 	r := &telemetry.Record{
-		Start: time.Unix(1, 0), Duration: telemetry.Took(1500 * time.Microsecond), Protocol: telemetry.HTTP11, Method: "GET", Path: "/cart/7", Authority: "cart",
-		PeerPrincipal: "spiffe://cluster.local/ns/web/sa/front", DownstreamLocal: netip.MustParseAddrPort("10.96.0.7:80"),
-		Service: &telemetry.Service{Host: "cart.shop.svc.cluster.local"}, ResponseCode: 200,
+		Start: time.Unix(1, 0), Duration: telemetry.Took(1500 * time.Microsecond), Protocol: telemetry.HTTP11,
+		Method: "GET", Path: "/cart/7", Authority: "cart",
+		PeerPrincipal:   "spiffe://cluster.local/ns/web/sa/front",
+		DownstreamLocal: netip.MustParseAddrPort("10.96.0.7:80"),
+		Service:         &telemetry.Service{Host: "cart.shop.svc.cluster.local"}, ResponseCode: 200,
 	}
 	if change != nil {
 		change(r)
@@ -25,7 +27,9 @@ func newRecord(change func(*telemetry.Record)) *telemetry.Record {
 
 func markDenied(r *telemetry.Record) {
 	r.ResponseCode = 403
-	r.Authz = telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/read", Action: "ALLOW"}, Detail: `method is "POST", wanted "GET"`}
+	r.Authz = telemetry.Authz{
+		Verdict: &telemetry.Verdict{Policy: "shop/read", Action: "ALLOW"}, Detail: `method is "POST", wanted "GET"`,
+	}
 }
 
 // Somebody who looks sees what is asked for, and nothing else.
@@ -43,12 +47,16 @@ func TestFilterMatch(t *testing.T) {
 		"client":           {tap.Filter{Client: "ns/web/"}, newRecord(nil), true},
 		"another client":   {tap.Filter{Client: "ns/ops/"}, newRecord(nil), false},
 		"status":           {tap.Filter{Status: "200"}, newRecord(nil), true},
-		"class":            {tap.Filter{Status: "5XX"}, newRecord(func(r *telemetry.Record) { r.ResponseCode = 503 }), true},
-		"another class":    {tap.Filter{Status: "5xx"}, newRecord(nil), false},
-		"denied":           {tap.Filter{Status: "denied"}, newRecord(markDenied), true},
-		"not denied":       {tap.Filter{Status: "denied"}, newRecord(nil), false},
-		"failed":           {tap.Filter{Status: "failed"}, newRecord(func(r *telemetry.Record) { r.ResponseCode = 0 }), true},
-		"no failure":       {tap.Filter{Status: "failed"}, newRecord(nil), false},
+		"class": {
+			tap.Filter{Status: "5XX"}, newRecord(func(r *telemetry.Record) { r.ResponseCode = 503 }), true,
+		},
+		"another class": {tap.Filter{Status: "5xx"}, newRecord(nil), false},
+		"denied":        {tap.Filter{Status: "denied"}, newRecord(markDenied), true},
+		"not denied":    {tap.Filter{Status: "denied"}, newRecord(nil), false},
+		"failed": {
+			tap.Filter{Status: "failed"}, newRecord(func(r *telemetry.Record) { r.ResponseCode = 0 }), true,
+		},
+		"no failure": {tap.Filter{Status: "failed"}, newRecord(nil), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := tc.filter.Check(); err != nil {
@@ -77,7 +85,8 @@ func TestDenialIsShownWithReason(t *testing.T) {
 	}
 	all.Observe(newRecord(markDenied))
 	got := <-w.Requests
-	if got.Verdict != "denied" || got.Policy != "shop/read" || got.Reason != `method is "POST", wanted "GET"` || got.Status != 403 || got.Millis != 1.5 || got.Port != 80 {
+	if got.Verdict != "denied" || got.Policy != "shop/read" || got.Reason != `method is "POST", wanted "GET"` ||
+		got.Status != 403 || got.Millis != 1.5 || got.Port != 80 {
 		t.Errorf("%+v", got)
 	}
 	w.Close()

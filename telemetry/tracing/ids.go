@@ -46,8 +46,12 @@ const (
 
 // Roots of Envoy's Zipkin tracer have the lower half of the trace id as their span id; those of OpenTelemetry have one of their own.
 var (
-	zipkinRootIDs = newIDPool(traceparentLength, func(g *rand.ChaCha8) string { return generateRootTraceparents(g, false) })
-	otelRootIDs   = newIDPool(traceparentLength, func(g *rand.ChaCha8) string { return generateRootTraceparents(g, true) })
+	zipkinRootIDs = newIDPool(traceparentLength, func(g *rand.ChaCha8) string {
+		return generateRootTraceparents(g, false)
+	})
+	otelRootIDs = newIDPool(traceparentLength, func(g *rand.ChaCha8) string {
+		return generateRootTraceparents(g, true)
+	})
 )
 
 func generateRootTraceparents(g *rand.ChaCha8, separateSpanID bool) string {

@@ -16,13 +16,16 @@ import (
 func TestQueuedSpansDoNotRetainHeaderBlock(t *testing.T) {
 	t.Run("request", func(t *testing.T) {
 		checkHeaderBlockIsReleased(t, func(r *telemetry.Record, head string) {
-			r.Method, r.Authority, r.Path, r.RequestID, r.HeaderBytesReceived = head[:3], head[3:10], head[10:30], head[30:66], uint64(len(head))
+			r.Method, r.Authority, r.Path, r.RequestID, r.HeaderBytesReceived = head[:3], head[3:10], head[10:30],
+				head[30:66], uint64(len(head))
 			r.RequestHeaders = headerMap{"user-agent": head[70:80], "x-user": head[80:85]}
 		})
 	})
 	t.Run("answer", func(t *testing.T) {
 		checkHeaderBlockIsReleased(t, func(r *telemetry.Record, head string) {
-			r.ResponseHeaders, r.UpstreamHeaderBytesReceived = headerMap{"grpc-status": head[:1], "grpc-message": head[1:20]}, uint64(len(head))
+			r.ResponseHeaders, r.UpstreamHeaderBytesReceived = headerMap{
+				"grpc-status": head[:1], "grpc-message": head[1:20],
+			}, uint64(len(head))
 		})
 	})
 }

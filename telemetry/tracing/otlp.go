@@ -54,7 +54,9 @@ func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*exporter, err
 			spans[i] = toOTLPSpan(&batch[i])
 		}
 		return otlp.Traces(ctx, to, &coltracepb.ExportTraceServiceRequest{
-			ResourceSpans: []*tracepb.ResourceSpans{{Resource: resource, ScopeSpans: []*tracepb.ScopeSpans{{Scope: scope, Spans: spans}}}},
+			ResourceSpans: []*tracepb.ResourceSpans{
+				{Resource: resource, ScopeSpans: []*tracepb.ScopeSpans{{Scope: scope, Spans: spans}}},
+			},
 		})
 	}}, nil
 }
@@ -64,10 +66,12 @@ func boolDefaultTrue(v *wrapperspb.BoolValue) bool { return v == nil || v.GetVal
 
 func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 	s := &tracepb.Span{
-		TraceId: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, f.ctx.traceHigh), f.ctx.traceLow), SpanId: binary.BigEndian.AppendUint64(nil, f.ctx.id),
-		Flags: uint32(trace.FlagsSampled) | uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_HAS_IS_REMOTE_MASK),
-		Name:  toValidUTF8(f.name), // by tracing.operation it may have a header in it
-		Kind:  tracepb.Span_SPAN_KIND_SERVER, StartTimeUnixNano: unixNanos(f.start), EndTimeUnixNano: unixNanos(f.start.Add(f.duration)), Status: &tracepb.Status{},
+		TraceId: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, f.ctx.traceHigh), f.ctx.traceLow),
+		SpanId:  binary.BigEndian.AppendUint64(nil, f.ctx.id),
+		Flags:   uint32(trace.FlagsSampled) | uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_HAS_IS_REMOTE_MASK),
+		Name:    toValidUTF8(f.name), // by tracing.operation it may have a header in it
+		Kind:    tracepb.Span_SPAN_KIND_SERVER, StartTimeUnixNano: unixNanos(f.start),
+		EndTimeUnixNano: unixNanos(f.start.Add(f.duration)), Status: &tracepb.Status{},
 	}
 	if f.ctx.parentID != 0 {
 		s.ParentSpanId = binary.BigEndian.AppendUint64(nil, f.ctx.parentID)
@@ -81,7 +85,13 @@ func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 	for _, e := range f.events {
 		event := &tracepb.Span_Event{Name: e.name, TimeUnixNano: unixNanos(e.timestamp)}
 		if e.duration >= 0 {
-			event.Attributes = []*commonpb.KeyValue{{Key: "duration_us", Value: &commonpb.AnyValue{Value: &commonpb.AnyValue_IntValue{IntValue: e.duration.Microseconds()}}}}
+			event.Attributes = []*commonpb.KeyValue{
+				{
+					Key: "duration_us", Value: &commonpb.AnyValue{
+						Value: &commonpb.AnyValue_IntValue{IntValue: e.duration.Microseconds()},
+					},
+				},
+			}
 		}
 		s.Events = append(s.Events, event)
 	}

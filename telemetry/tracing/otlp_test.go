@@ -23,9 +23,13 @@ type partialSuccessCollector struct {
 	t *testing.T
 }
 
-var oneSpanRejectedResponse = &coltracepb.ExportTraceServiceResponse{PartialSuccess: &coltracepb.ExportTracePartialSuccess{RejectedSpans: 1, ErrorMessage: "too old"}}
+var oneSpanRejectedResponse = &coltracepb.ExportTraceServiceResponse{
+	PartialSuccess: &coltracepb.ExportTracePartialSuccess{RejectedSpans: 1, ErrorMessage: "too old"},
+}
 
-func (p *partialSuccessCollector) Export(context.Context, *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
+func (p *partialSuccessCollector) Export(
+	context.Context, *coltracepb.ExportTraceServiceRequest,
+) (*coltracepb.ExportTraceServiceResponse, error) {
 	return oneSpanRejectedResponse, nil
 }
 
@@ -82,8 +86,9 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 // A collector that is not there yet gets the batch as soon as it is, over each protocol.
 func TestSpansDeliveredToLateCollector(t *testing.T) {
 	for name, config := range map[string]string{
-		"Zipkin":         zipkinTracingJSON(""),
-		"OTLP over HTTP": otelTracingJSON(`"http_service":{"http_uri":{"uri":"otel.example.com/v1/traces","cluster":"c","timeout":"3s"}}`),
+		"Zipkin": zipkinTracingJSON(""),
+		"OTLP over HTTP": otelTracingJSON(
+			`"http_service":{"http_uri":{"uri":"otel.example.com/v1/traces","cluster":"c","timeout":"3s"}}`),
 		"OTLP over gRPC": otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`),
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -167,7 +172,8 @@ func (d blackholeConn) Write(b []byte) (int, error) {
 // What the detectors find, later ones over earlier ones, as Envoy reads it.
 func TestResourceDetectors(t *testing.T) {
 	files := map[string]string{
-		dynatraceFiles[0]: "/run/dynatrace/1\n", "/run/dynatrace/1": "dt.entity.host=HOST-1\nodd\nteam=dynatrace\n", dynatraceFiles[2]: "dt.zone=a=b\ndt.smartscape.host=H\n",
+		dynatraceFiles[0]: "/run/dynatrace/1\n", "/run/dynatrace/1": "dt.entity.host=HOST-1\nodd\nteam=dynatrace\n",
+		dynatraceFiles[2]: "dt.zone=a=b\ndt.smartscape.host=H\n",
 	}
 	o := testOptions(nil)
 	o.ReadFile = func(name string) ([]byte, error) {
@@ -177,11 +183,13 @@ func TestResourceDetectors(t *testing.T) {
 		return nil, fs.ErrNotExist
 	}
 	o.Format.Env = func(name string) (string, bool) {
-		return "team=blue, tier = gold,code=a%20b,double=a=b,nothing=,=value,word,service.name=mine", name == "OTEL_RESOURCE_ATTRIBUTES"
+		return "team=blue, tier = gold,code=a%20b,double=a=b,nothing=,=value,word,service.name=mine",
+			name == "OTEL_RESOURCE_ATTRIBUTES"
 	}
 	c := &tracev3.OpenTelemetryConfig{}
 	const kind = `{"typed_config":{"@type":"type.googleapis.com/envoy.extensions.tracers.opentelemetry.resource_detectors.v3.`
-	if err := protojson.Unmarshal([]byte(`{"service_name":"waypoint","set_telemetry_sdk_resource_attributes":false,"resource_detectors":[
+	if err := protojson.Unmarshal(
+		[]byte(`{"service_name":"waypoint","set_telemetry_sdk_resource_attributes":false,"resource_detectors":[
 		`+kind+`StaticConfigResourceDetectorConfig","attributes":{"team":"static","static":"yes"}}},
 		`+kind+`DynatraceResourceDetectorConfig"}},`+kind+`EnvironmentResourceDetectorConfig"}}]}`), c); err != nil {
 		t.Fatal(err)
@@ -195,7 +203,8 @@ func TestResourceDetectors(t *testing.T) {
 		got[a.Key] = a.Value.GetStringValue()
 	}
 	if want := map[string]string{
-		"service.name": "mine", "team": "blue", "tier": "gold", "code": "a%20b", "static": "yes", "dt.entity.host": "HOST-1", "dt.smartscape.host": "H",
+		"service.name": "mine", "team": "blue", "tier": "gold", "code": "a%20b", "static": "yes",
+		"dt.entity.host": "HOST-1", "dt.smartscape.host": "H",
 	}; !maps.Equal(got, want) {
 		t.Errorf("resource %v, want %v", got, want)
 	}
@@ -213,7 +222,8 @@ func TestDynatraceSamplerLimitsRootSpans(t *testing.T) {
 		if s := tr.Start(headerMap{}, Sampled); s.Sampled() {
 			begun++
 		}
-		if s := tr.Start(headerMap{"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}, Sampled); s.Sampled() {
+		if s := tr.Start(headerMap{"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"},
+			Sampled); s.Sampled() {
 			continued++
 		}
 	}

@@ -32,7 +32,8 @@ const (
 )
 
 var headerNames = [...]string{
-	B3: "b3", B3TraceID: "x-b3-traceid", B3SpanID: "x-b3-spanid", B3ParentSpanID: "x-b3-parentspanid", B3Sampled: "x-b3-sampled",
+	B3: "b3", B3TraceID: "x-b3-traceid", B3SpanID: "x-b3-spanid", B3ParentSpanID: "x-b3-parentspanid",
+	B3Sampled:   "x-b3-sampled",
 	Traceparent: "traceparent", Tracestate: "tracestate",
 }
 

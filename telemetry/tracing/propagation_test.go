@@ -25,11 +25,23 @@ func TestSamplingDecision(t *testing.T) {
 		{"nothing configured is all", `{}`, headerMap{}, high, Sampled, '9'},
 		{"forced", `{"random_sampling":{"value":0}}`, headerMap{"x-envoy-force-trace": "1"}, high, ServiceForced, 'a'},
 		{"client", `{"random_sampling":{"value":0}}`, headerMap{"x-client-trace-id": "x"}, high, ClientForced, 'b'},
-		{"client, switched off", `{"random_sampling":{"value":0},"client_sampling":{"value":0}}`, headerMap{"x-client-trace-id": "x"}, high, NotTraced, '4'},
+		{
+			"client, switched off", `{"random_sampling":{"value":0},"client_sampling":{"value":0}}`,
+			headerMap{"x-client-trace-id": "x"}, high, NotTraced, '4',
+		},
 		{"decided before us", `{"random_sampling":{"value":0}}`, headerMap{}, WithReason(high, Sampled), Sampled, '9'},
-		{"overall bounds it", `{"overall_sampling":{"value":50}}`, headerMap{"x-envoy-force-trace": "1"}, high, NotTraced, '4'},
-		{"overall takes it back", `{"overall_sampling":{"value":0}}`, headerMap{}, WithReason(low, Sampled), NotTraced, '4'},
-		{"a version that says nothing stays", `{"random_sampling":{"value":0}}`, headerMap{}, "0000270f-0b1c-7f3a-8f7e-1c2b3a4d5e6f", NotTraced, '7'},
+		{
+			"overall bounds it", `{"overall_sampling":{"value":50}}`, headerMap{"x-envoy-force-trace": "1"},
+			high, NotTraced, '4',
+		},
+		{
+			"overall takes it back", `{"overall_sampling":{"value":0}}`, headerMap{},
+			WithReason(low, Sampled), NotTraced, '4',
+		},
+		{
+			"a version that says nothing stays", `{"random_sampling":{"value":0}}`, headerMap{},
+			"0000270f-0b1c-7f3a-8f7e-1c2b3a4d5e6f", NotTraced, '7',
+		},
 		{"no UUID, but a number", `{}`, headerMap{}, "00000001-abc", Sampled, 0},
 		{"no number", `{}`, headerMap{"x-envoy-force-trace": "1"}, "hello-there", NotTraced, 0},
 		{"no number, but a reason", `{}`, headerMap{}, "zzzzzzzz-0b1c-9f3a-8f7e-1c2b3a4d5e6f", NotTraced, 0},
@@ -98,26 +110,54 @@ func TestExtractTraceContext(t *testing.T) {
 	}{
 		{"multi", b3, headerMap{"x-b3-traceid": trace, "x-b3-spanid": span, "x-b3-sampled": "1"}, trace, span, "yes"},
 		{"multi, 64 bits, deferred", b3, headerMap{"x-b3-traceid": span, "x-b3-spanid": span}, span, span, "-"},
-		{"multi, debug", b3, headerMap{"x-b3-traceid": trace, "x-b3-spanid": span, "x-b3-flags": "1"}, trace, span, "yes"},
+		{
+			"multi, debug", b3, headerMap{"x-b3-traceid": trace, "x-b3-spanid": span, "x-b3-flags": "1"},
+			trace, span, "yes",
+		},
 		{"only a decision", b3, headerMap{"x-b3-sampled": "0"}, "", "", "no"},
 		{"single", b3, headerMap{"b3": trace + "-" + span + "-1-" + span}, trace, span, "yes"},
 		{"single, deferred", b3, headerMap{"b3": trace + "-" + span}, trace, span, "-"},
 		{"single, decision", b3, headerMap{"b3": "0"}, "", "", "no"},
 		{"single, debug", b3, headerMap{"b3": trace + "-" + span + "-d"}, trace, span, "yes"},
-		{"single before multi", b3, headerMap{"b3": "0", "x-b3-traceid": trace, "x-b3-spanid": span, "x-b3-sampled": "1"}, "", "", "no"},
-		{"ids that are not padded", b3, headerMap{"x-b3-traceid": "463ac", "x-b3-spanid": "1", "x-b3-sampled": "1"}, "00000000000463ac", "0000000000000001", "yes"},
-		{"20 digits", b3, headerMap{"x-b3-traceid": "463ac35c9f6413ad4848", "x-b3-spanid": span, "x-b3-sampled": "1"}, "", "", "yes"},
-		{"an empty decision", b3, headerMap{"x-b3-traceid": trace, "x-b3-spanid": span, "x-b3-sampled": ""}, trace, span, "no"},
+		{
+			"single before multi", b3,
+			headerMap{"b3": "0", "x-b3-traceid": trace, "x-b3-spanid": span, "x-b3-sampled": "1"}, "", "", "no",
+		},
+		{
+			"ids that are not padded", b3, headerMap{"x-b3-traceid": "463ac", "x-b3-spanid": "1", "x-b3-sampled": "1"},
+			"00000000000463ac", "0000000000000001", "yes",
+		},
+		{
+			"20 digits", b3, headerMap{
+				"x-b3-traceid": "463ac35c9f6413ad4848", "x-b3-spanid": span, "x-b3-sampled": "1",
+			}, "", "", "yes",
+		},
+		{
+			"an empty decision", b3, headerMap{"x-b3-traceid": trace, "x-b3-spanid": span, "x-b3-sampled": ""},
+			trace, span, "no",
+		},
 		{"zero ids", b3, headerMap{"x-b3-traceid": "0000000000000000", "x-b3-spanid": span}, "", "", "-"},
 		{"no hex", b3, headerMap{"x-b3-traceid": "+63ac35c9f6413ad", "x-b3-spanid": span}, "", "", "-"},
 		{"traceparent", w3c, headerMap{"traceparent": "00-" + trace + "-" + span + "-01"}, trace, span, "yes"},
-		{"traceparent, not sampled", w3c, headerMap{"traceparent": "00-" + trace + "-" + span + "-00"}, trace, span, "no"},
+		{
+			"traceparent, not sampled", w3c, headerMap{"traceparent": "00-" + trace + "-" + span + "-00"},
+			trace, span, "no",
+		},
 		{"a later version", w3c, headerMap{"traceparent": "cc-" + trace + "-" + span + "-01-what"}, trace, span, "yes"},
 		{"version 00 with more", w3c, headerMap{"traceparent": "00-" + trace + "-" + span + "-01-what"}, "", "", "-"},
 		{"version ff", w3c, headerMap{"traceparent": "ff-" + trace + "-" + span + "-01"}, "", "", "-"},
-		{"upper case", w3c, headerMap{"traceparent": "00-463AC35C9F6413AD48485A3953BB6124-" + span + "-01"}, trace, span, "yes"},
-		{"multi, sampled by a letter", b3, headerMap{"x-b3-traceid": trace, "x-b3-spanid": span, "x-b3-sampled": "d"}, trace, span, "no"},
-		{"zero trace", w3c, headerMap{"traceparent": "00-00000000000000000000000000000000-" + span + "-01"}, "", "", "-"},
+		{
+			"upper case", w3c, headerMap{"traceparent": "00-463AC35C9F6413AD48485A3953BB6124-" + span + "-01"},
+			trace, span, "yes",
+		},
+		{
+			"multi, sampled by a letter", b3,
+			headerMap{"x-b3-traceid": trace, "x-b3-spanid": span, "x-b3-sampled": "d"}, trace, span, "no",
+		},
+		{
+			"zero trace", w3c,
+			headerMap{"traceparent": "00-00000000000000000000000000000000-" + span + "-01"}, "", "", "-",
+		},
 		{"flags no hex", w3c, headerMap{"traceparent": "00-" + trace + "-" + span + "-0x"}, "", "", "-"},
 		{"short", w3c, headerMap{"traceparent": "00-1-1-01"}, "", "", "-"},
 	} {
@@ -148,7 +188,8 @@ func TestB3FallsBackToW3C(t *testing.T) {
 	span := tr.Start(headerMap{"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"}, NotTraced)
 	out := headerMap{"b3": "old"}
 	span.Inject(out)
-	if out["x-b3-traceid"] != "4bf92f3577b34da6a3ce929d0e0e4736" || out["x-b3-parentspanid"] != "00f067aa0ba902b7" || out["traceparent"] != "00-4bf92f3577b34da6a3ce929d0e0e4736-"+out["x-b3-spanid"]+"-01" || out["b3"] != "" {
+	if out["x-b3-traceid"] != "4bf92f3577b34da6a3ce929d0e0e4736" || out["x-b3-parentspanid"] != "00f067aa0ba902b7" ||
+		out["traceparent"] != "00-4bf92f3577b34da6a3ce929d0e0e4736-"+out["x-b3-spanid"]+"-01" || out["b3"] != "" {
 		t.Errorf("injected %v", out)
 	}
 }
@@ -166,8 +207,14 @@ func TestB3HeaderFormIsPreserved(t *testing.T) {
 			headerMap{"b3": "<trace>-<span>-0-463ac35c9f6413ad"}},
 		{"single, only a decision", headerMap{"b3": "0"}, headerMap{"b3": "<trace>-<span>-0"}},
 		{"multi", headerMap{"x-b3-traceid": "a2fb4a1d1a96d312", "x-b3-spanid": "463ac35c9f6413ad", "x-b3-sampled": "0"},
-			headerMap{"x-b3-traceid": "<trace>", "x-b3-spanid": "<span>", "x-b3-parentspanid": "463ac35c9f6413ad", "x-b3-sampled": "0"}},
-		{"nonsense", headerMap{"b3": "nonsense", "x-b3-parentspanid": "stale"}, headerMap{"x-b3-traceid": "<trace>", "x-b3-spanid": "<span>", "x-b3-sampled": "0"}},
+			headerMap{
+				"x-b3-traceid": "<trace>", "x-b3-spanid": "<span>", "x-b3-parentspanid": "463ac35c9f6413ad",
+				"x-b3-sampled": "0",
+			}},
+		{
+			"nonsense", headerMap{"b3": "nonsense", "x-b3-parentspanid": "stale"},
+			headerMap{"x-b3-traceid": "<trace>", "x-b3-spanid": "<span>", "x-b3-sampled": "0"},
+		},
 	} {
 		span := tr.Start(c.in, NotTraced)
 		span.Inject(c.in)
@@ -201,18 +248,21 @@ func TestTraceIDOptions(t *testing.T) {
 	if narrow.Inject(out); out["x-b3-sampled"] != "0" || out["x-b3-spanid"] != narrow.TraceID() {
 		t.Errorf("64 bits, not sampled: %v", out)
 	}
-	stamped := newTracer(t, p, config(`"trace_id_128bit":true`, `"trace_id_128bit":true,"timestamp_trace_ids":true`)).Start(headerMap{}, NotTraced)
+	stamped := newTracer(t, p, config(`"trace_id_128bit":true`,
+		`"trace_id_128bit":true,"timestamp_trace_ids":true`)).Start(headerMap{}, NotTraced)
 	if ts := stamped.ctx.traceHigh >> 32; ts < 1700000000 {
 		t.Errorf("timestamp in the id: %d", ts)
 	}
-	quiet := newTracer(t, p, config(`"client_sampling"`, `"no_context_propagation":true,"client_sampling"`)).Start(in, Sampled)
+	quiet := newTracer(t, p, config(`"client_sampling"`, `"no_context_propagation":true,"client_sampling"`)).Start(in,
+		Sampled)
 	if out = (headerMap{}); len(out) == 0 {
 		if quiet.Inject(out); len(out) != 0 || !quiet.Sampled() {
 			t.Errorf("no_context_propagation: %v", out)
 		}
 	}
 	const short = "00-0000000000000000a2fb4a1d1a96d312-463ac35c9f6413ad-01" // a Zipkin client's, as OpenTelemetry passes it on
-	otel := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`)).Start(headerMap{"traceparent": short}, Sampled)
+	otel := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`)).Start(
+		headerMap{"traceparent": short}, Sampled)
 	if id := otel.TraceID(); id != "0000000000000000a2fb4a1d1a96d312" {
 		t.Errorf("the logs have %s for a trace that OpenTelemetry knows by 32 digits", id)
 	}
@@ -223,7 +273,8 @@ func TestSampleOverridesDecisionForMirror(t *testing.T) {
 	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
 	for name, tr := range map[string]*Tracer{
-		"traceparent": newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`)), "x-b3-sampled": newTracer(t, p, zipkinTracingJSON("")),
+		"traceparent":  newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`)),
+		"x-b3-sampled": newTracer(t, p, zipkinTracingJSON("")),
 	} {
 		for _, reason := range []Reason{Sampled, NotTraced} {
 			s := tr.Start(headerMap{}, reason)
@@ -240,10 +291,12 @@ func TestSampleOverridesDecisionForMirror(t *testing.T) {
 
 // Whatever the headers say, extraction does not panic, and what it accepts is a valid parent that survives a round trip.
 func FuzzExtract(f *testing.F) {
-	f.Add("463ac35c9f6413ad48485a3953bb6124-a2fb4a1d1a96d312-1", "463ac35c9f6413ad", "00-463ac35c9f6413ad48485a3953bb6124-a2fb4a1d1a96d312-01")
+	f.Add("463ac35c9f6413ad48485a3953bb6124-a2fb4a1d1a96d312-1", "463ac35c9f6413ad",
+		"00-463ac35c9f6413ad48485a3953bb6124-a2fb4a1d1a96d312-01")
 	f.Fuzz(func(t *testing.T, single, multi, traceparent string) {
 		for _, in := range []incomingContext{
-			extractB3(headerMap{"b3": single}), extractB3(headerMap{"x-b3-traceid": multi, "x-b3-spanid": multi}), extractW3C(headerMap{"traceparent": traceparent}),
+			extractB3(headerMap{"b3": single}), extractB3(headerMap{"x-b3-traceid": multi, "x-b3-spanid": multi}),
+			extractW3C(headerMap{"traceparent": traceparent}),
 		} {
 			if !in.hasParent {
 				continue

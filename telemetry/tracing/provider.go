@@ -89,8 +89,10 @@ type exporter struct {
 func newSpanQueue(out *exporter, size int, counts *delivery.Counts, log *slog.Logger) *delivery.Queue[finishedSpan] {
 	return delivery.NewQueue(delivery.QueueOptions[finishedSpan]{
 		Send: out.send, Close: out.close, Size: finishedSpan.size, Timeout: out.timeout,
-		Buffer: delivery.Load{Items: size, Bytes: 16 << 20}, Batch: delivery.Load{Items: spanBatchSize, Bytes: 2 << 20}, Message: delivery.Load{Items: 500, Bytes: 2 << 20},
-		Flush: time.Second, Idle: 5 * time.Minute, Counts: counts, Losses: delivery.Losses{Log: log, What: "spans", Where: "the trace collector"},
+		Buffer: delivery.Load{Items: size, Bytes: 16 << 20}, Batch: delivery.Load{Items: spanBatchSize, Bytes: 2 << 20},
+		Message: delivery.Load{Items: 500, Bytes: 2 << 20},
+		Flush:   time.Second, Idle: 5 * time.Minute, Counts: counts,
+		Losses: delivery.Losses{Log: log, What: "spans", Where: "the trace collector"},
 	})
 }
 

@@ -80,7 +80,8 @@ func CompileRequestID(e *hcmv3.RequestIDExtension) (RequestIDConfig, error) {
 	}
 	c := &uuidv3.UuidRequestIdConfig{}
 	if !config.MessageIs(c) {
-		return out, fmt.Errorf("request_id_extension: type %s is not supported; use UuidRequestIdConfig", config.GetTypeUrl())
+		return out, fmt.Errorf("request_id_extension: type %s is not supported; use UuidRequestIdConfig",
+			config.GetTypeUrl())
 	}
 	if err := config.UnmarshalTo(c); err != nil {
 		return out, fmt.Errorf("request_id_extension: %w", err)

@@ -40,14 +40,18 @@ func buildOTelResource(c *tracev3.OpenTelemetryConfig, o *Options) (*resourcepb.
 	}
 	r := &resourcepb.Resource{}
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
-		r.Attributes = append(r.Attributes, &commonpb.KeyValue{Key: toValidUTF8(name), Value: toOTLPValue(spanTag{value: attributes[name]})})
+		r.Attributes = append(r.Attributes, &commonpb.KeyValue{
+			Key: toValidUTF8(name), Value: toOTLPValue(spanTag{value: attributes[name]}),
+		})
 	}
 	return r, nil
 }
 
 // detector finds one of Envoy's resource detectors by the type of its configuration, or, where that is left out, by its name. nil:
 // there is none.
-func lookupResourceDetector(c *corev3.TypedExtensionConfig) func(*corev3.TypedExtensionConfig, *Options) ([][2]string, error) {
+func lookupResourceDetector(
+	c *corev3.TypedExtensionConfig,
+) func(*corev3.TypedExtensionConfig, *Options) ([][2]string, error) {
 	name := strings.TrimPrefix(c.GetName(), "envoy.tracers.opentelemetry.resource_detectors.")
 	is := func(m proto.Message, short string) bool {
 		return c.GetTypedConfig().MessageIs(m) || c.GetTypedConfig() == nil && name == short

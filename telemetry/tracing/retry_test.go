@@ -20,7 +20,9 @@ type restartingCollector struct {
 	requestCount atomic.Int32
 }
 
-func (r *restartingCollector) Export(context.Context, *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
+func (r *restartingCollector) Export(
+	context.Context, *coltracepb.ExportTraceServiceRequest,
+) (*coltracepb.ExportTraceServiceResponse, error) {
 	if r.requestCount.Add(1) == 1 {
 		return nil, status.Error(codes.Unavailable, "starting")
 	}
@@ -56,8 +58,11 @@ func TestBatchIsRetriedAfterCollectorRestart(t *testing.T) {
 		start  func(*testing.T) (*restartingCollector, string)
 		config string
 	}{
-		"Zipkin":         {overHTTP, zipkinTracingJSON("")},
-		"OTLP over HTTP": {overHTTP, otelTracingJSON(`"http_service":{"http_uri":{"uri":"otel.example.com/v1/traces","cluster":"c","timeout":"3s"}}`)},
+		"Zipkin": {overHTTP, zipkinTracingJSON("")},
+		"OTLP over HTTP": {
+			overHTTP, otelTracingJSON(
+				`"http_service":{"http_uri":{"uri":"otel.example.com/v1/traces","cluster":"c","timeout":"3s"}}`),
+		},
 		"OTLP over gRPC": {overGRPC, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`)},
 	} {
 		t.Run(name, func(t *testing.T) {

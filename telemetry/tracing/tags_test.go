@@ -17,7 +17,10 @@ func TestGRPCStatusTags(t *testing.T) {
 		status, message, fail string
 	}{
 		{head: headerMap{"content-type": "application/json"}},
-		{head: headerMap{"grpc-status": "13", "grpc-message": "so it is"}, status: "13", message: "so it is", fail: "true"},
+		{
+			head: headerMap{"grpc-status": "13", "grpc-message": "so it is"}, status: "13",
+			message: "so it is", fail: "true",
+		},
 		{head: headerMap{"grpc-status": "0"}, trailer: headerMap{"grpc-status": "5"}, status: "5"},
 		{head: headerMap{"grpc-status": "2"}, trailer: headerMap{"checksum": "1"}, status: "2", fail: "true"},
 		{head: headerMap{"grpc-status": "odd"}, status: "odd"},
@@ -33,7 +36,8 @@ func TestGRPCStatusTags(t *testing.T) {
 		for _, tag := range tags {
 			got[tag.name] = tag.value
 		}
-		if got["grpc.status_code"] != c.status || got["grpc.message"] != c.message || (got["error"] == "true") != (c.fail != "") || failed != (c.fail == "true") {
+		if got["grpc.status_code"] != c.status || got["grpc.message"] != c.message ||
+			(got["error"] == "true") != (c.fail != "") || failed != (c.fail == "true") {
 			t.Errorf("head %v, trailers %v: failed %t, %v", c.head, c.trailer, failed, got)
 		}
 	}
@@ -55,7 +59,8 @@ func TestClientDisconnectIsNotServerFailure(t *testing.T) {
 func TestInvalidUTF8SpanNameIsSanitized(t *testing.T) {
 	addr, recv := serveOTLP(t)
 	p := NewProvider(testOptions(dialTo(addr)))
-	tr := newTracer(t, p, strings.Replace(otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`), "{", `{"operation":"to %REQ(X-USER)%",`, 1))
+	tr := newTracer(t, p, strings.Replace(otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`), "{",
+		`{"operation":"to %REQ(X-USER)%",`, 1))
 	for _, user := range []string{"alice", "b\xffb"} {
 		r := sampleRecord()
 		r.RequestHeaders = headerMap{"x-user": user}

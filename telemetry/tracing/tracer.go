@@ -53,15 +53,18 @@ type Tracer struct {
 // connection manager. unhonoured names the fields whose effect is missing. The error names a provider that is not supported,
 // without which the tracer still decides for those behind us, or a field that is wrong. Either is also told to the log. Exporters with equal configuration are one, which ends when no tracer
 // that uses it can be reached any more: a request that outlives its configuration still has its span.
-func (p *Provider) Tracer(c *hcmv3.HttpConnectionManager_Tracing, id RequestIDConfig) (t *Tracer, unsupported []string, err error) {
+func (p *Provider) Tracer(
+	c *hcmv3.HttpConnectionManager_Tracing, id RequestIDConfig,
+) (t *Tracer, unsupported []string, err error) {
 	if c == nil {
 		return nil, nil, nil
 	}
 	report := func(f string, args ...any) { unsupported = append(unsupported, "tracing."+fmt.Sprintf(f, args...)) }
 	t = &Tracer{
 		provider: p, requestID: id,
-		clientSampling: toBasisPoints(c.GetClientSampling()), randomSampling: toBasisPoints(c.GetRandomSampling()), overallSampling: toBasisPoints(c.GetOverallSampling()),
-		maxPathLength: 256, noPropagation: c.GetNoContextPropagation(), verbose: c.GetVerbose(), // 256: Envoy's default
+		clientSampling: toBasisPoints(c.GetClientSampling()), randomSampling: toBasisPoints(c.GetRandomSampling()),
+		overallSampling: toBasisPoints(c.GetOverallSampling()),
+		maxPathLength:   256, noPropagation: c.GetNoContextPropagation(), verbose: c.GetVerbose(), // 256: Envoy's default
 	}
 	if v := c.GetMaxPathTagLength(); v != nil {
 		t.maxPathLength = int(v.GetValue())
@@ -98,7 +101,8 @@ func (p *Provider) Tracer(c *hcmv3.HttpConnectionManager_Tracing, id RequestIDCo
 		}
 		runtime.AddCleanup(t, p.releaseExporter, t.exporter)
 		if len(unsupported) > 0 {
-			p.warnUnsupported(provider, "tracing is enabled, but some of its settings are not supported", strings.Join(unsupported, "; "))
+			p.warnUnsupported(provider, "tracing is enabled, but some of its settings are not supported",
+				strings.Join(unsupported, "; "))
 		}
 	}
 	return t, unsupported, nil
@@ -122,7 +126,9 @@ func (t *Tracer) setProvider(c *tracev3.Tracing_Http, report func(string, ...any
 			report("provider %s.split_spans_for_request: ignored; only one span is created per request", c.GetName())
 		}
 		var err error
-		t.exporter, err = t.provider.acquireExporter(c, func() (*exporter, error) { return newZipkinExporter(z, &t.provider.opts) })
+		t.exporter, err = t.provider.acquireExporter(c, func() (*exporter, error) {
+			return newZipkinExporter(z, &t.provider.opts)
+		})
 		return err
 	case config.MessageIs((*tracev3.OpenTelemetryConfig)(nil)):
 		o := &tracev3.OpenTelemetryConfig{}
@@ -132,7 +138,9 @@ func (t *Tracer) setProvider(c *tracev3.Tracing_Http, report func(string, ...any
 		t.propagation, t.traceID128Bit, t.rootsPerMinute = propagateW3C, true, rootSpanLimit(o.GetSampler())
 		reportUnsupportedOTel(o, func(f string, args ...any) { report("provider "+c.GetName()+"."+f, args...) })
 		var err error
-		t.exporter, err = t.provider.acquireExporter(c, func() (*exporter, error) { return newOTLPExporter(o, &t.provider.opts) })
+		t.exporter, err = t.provider.acquireExporter(c, func() (*exporter, error) {
+			return newOTLPExporter(o, &t.provider.opts)
+		})
 		return err
 	}
 	return fmt.Errorf("type %s is not supported; use zipkin or opentelemetry", config.GetTypeUrl())
@@ -216,7 +224,10 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 		s.ctx = in.parent
 		s.ctx.sharedWithCaller = true
 	case in.hasParent:
-		s.ctx = spanContext{traceHigh: in.parent.traceHigh, traceLow: in.parent.traceLow, parentID: in.parent.id, id: randomID(), traceState: in.parent.traceState}
+		s.ctx = spanContext{
+			traceHigh: in.parent.traceHigh, traceLow: in.parent.traceLow, parentID: in.parent.id, id: randomID(),
+			traceState: in.parent.traceState,
+		}
 	default:
 		s.ctx = t.newRootContext()
 	}

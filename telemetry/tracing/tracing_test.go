@@ -52,7 +52,8 @@ func dialTo(addr string) func(string) (Dialer, error) {
 
 func testOptions(dial func(string) (Dialer, error)) Options {
 	return Options{
-		Dial: dial, ServiceName: "waypoint.default", NodeID: "waypoint~10.1.1.1~w.default~default.svc.cluster.local", LocalAddress: netip.MustParseAddr("10.1.1.1"),
+		Dial: dial, ServiceName: "waypoint.default", NodeID: "waypoint~10.1.1.1~w.default~default.svc.cluster.local",
+		LocalAddress: netip.MustParseAddr("10.1.1.1"),
 		Format: format.Options{Env: func(name string) (string, bool) {
 			v, ok := map[string]string{"POD": "w-1", "OTEL_RESOURCE_ATTRIBUTES": "team=blue, tier = gold"}[name]
 			return v, ok
@@ -91,7 +92,8 @@ const istioCustomTagsJSON = `,"custom_tags":[
  {"tag":"code","value":"%RESPONSE_CODE%","value_type":"INT"}]`
 
 func zipkinTracingJSON(extra string) string {
-	return `{` + sampleAllJSON + `,"provider":{"name":"envoy.tracers.zipkin","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.ZipkinConfig",
+	return `{` + sampleAllJSON +
+		`,"provider":{"name":"envoy.tracers.zipkin","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.ZipkinConfig",
 	"collector_cluster":"outbound|9411||zipkin.istio-system.svc.cluster.local","collector_endpoint":"/api/v2/spans","collector_endpoint_version":"HTTP_JSON",
 	"trace_id_128bit":true,"shared_span_context":false` + extra + `}}` + istioCustomTagsJSON + `}`
 }
@@ -99,7 +101,8 @@ func zipkinTracingJSON(extra string) string {
 type dryRunMetadata struct{}
 
 func (dryRunMetadata) Lookup(s telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
-	if s == telemetry.MetadataRequest && namespace == "envoy.filters.http.rbac" && strings.Join(path, ".") == "istio_dry_run_allow_shadow_engine_result" {
+	if s == telemetry.MetadataRequest && namespace == "envoy.filters.http.rbac" &&
+		strings.Join(path, ".") == "istio_dry_run_allow_shadow_engine_result" {
 		return structpb.NewStringValue("denied")
 	}
 	return nil
@@ -107,30 +110,42 @@ func (dryRunMetadata) Lookup(s telemetry.MetadataSource, namespace string, path 
 
 func sampleRecord() *telemetry.Record {
 	return &telemetry.Record{
-		Start: time.Now().Add(-time.Second), Duration: telemetry.Took(15 * time.Millisecond), Protocol: telemetry.HTTP11,
-		Method: "GET", Scheme: "http", Authority: "reviews:8000", Path: "/reviews/1", RequestID: testRequestID, ResponseCode: 200,
+		Start: time.Now().Add(-time.Second), Duration: telemetry.Took(15 * time.Millisecond),
+		Protocol: telemetry.HTTP11,
+		Method:   "GET", Scheme: "http", Authority: "reviews:8000", Path: "/reviews/1", RequestID: testRequestID,
+		ResponseCode:   200,
 		RequestHeaders: headerMap{"user-agent": "curl/8", "x-user": "alice"}, BytesReceived: 3, BytesSent: 357,
-		DownstreamRemote: netip.MustParseAddrPort("10.244.0.5:41522"), UpstreamHost: "10.244.1.7:8000", UpstreamAddress: netip.MustParseAddrPort("10.244.1.7:8000"),
+		DownstreamRemote: netip.MustParseAddrPort("10.244.0.5:41522"), UpstreamHost: "10.244.1.7:8000",
+		UpstreamAddress: netip.MustParseAddrPort("10.244.1.7:8000"),
 		UpstreamCluster: "inbound-vip|8000|http|reviews.default.svc.cluster.local", UpstreamClusterAlt: "reviews",
 		Source: &telemetry.Peer{Workload: "curl"}, Metadata: dryRunMetadata{},
 		Timing: telemetry.Timing{
-			TunnelStart: telemetry.Before(250 * time.Microsecond), PolicyStart: telemetry.At(10 * time.Microsecond), PolicyEnd: telemetry.At(15 * time.Microsecond),
-			PoolWait: telemetry.At(20 * time.Microsecond), PoolReady: telemetry.At(2 * time.Millisecond), ConnectStart: telemetry.At(20 * time.Microsecond),
-			ConnectEnd: telemetry.At(2 * time.Millisecond), UpstreamFirstTx: telemetry.At(2 * time.Millisecond), UpstreamFirstRx: telemetry.At(12 * time.Millisecond),
-			UpstreamLastRx: telemetry.At(14 * time.Millisecond),
+			TunnelStart: telemetry.Before(250 * time.Microsecond), PolicyStart: telemetry.At(10 * time.Microsecond),
+			PolicyEnd: telemetry.At(15 * time.Microsecond),
+			PoolWait:  telemetry.At(20 * time.Microsecond), PoolReady: telemetry.At(2 * time.Millisecond),
+			ConnectStart: telemetry.At(20 * time.Microsecond),
+			ConnectEnd:   telemetry.At(2 * time.Millisecond), UpstreamFirstTx: telemetry.At(2 * time.Millisecond),
+			UpstreamFirstRx: telemetry.At(12 * time.Millisecond),
+			UpstreamLastRx:  telemetry.At(14 * time.Millisecond),
 		},
 	}
 }
 
 // hops is what a span says of where the time of record went: when each part ended, and how long it took.
-const wantPhaseEvents = "tunnel_wait 0s 250µs|policy 15µs 5µs|pool_wait 20µs 0s|connect 2ms 1.98ms|first_byte 12ms 10ms|body 14ms 2ms"
+const wantPhaseEvents = "tunnel_wait 0s 250µs|policy 15µs 5µs|pool_wait 20µs 0s|connect 2ms 1.98ms|first_byte 12ms " +
+	"10ms|body 14ms 2ms"
 
 var wantTags = map[string]string{
-	"node_id": "waypoint~10.1.1.1~w.default~default.svc.cluster.local", "guid:x-request-id": testRequestID, "http.url": "http://reviews:8000/reviews/1",
-	"http.method": "GET", "downstream_cluster": "-", "user_agent": "curl/8", "http.protocol": "HTTP/1.1", "peer.address": "10.244.0.5",
-	"request_size": "3", "response_size": "357", "component": "proxy", "upstream_cluster": "inbound-vip|8000|http|reviews.default.svc.cluster.local",
-	"upstream_cluster.name": "reviews", "upstream_address": "10.244.1.7:8000", "http.status_code": "200", "response_flags": "-",
-	"istio.canonical_revision": "latest", "istio.source_workload": "curl", "pod": "w-1", "nope": "dflt", "user": "alice", "lang": "none",
+	"node_id": "waypoint~10.1.1.1~w.default~default.svc.cluster.local", "guid:x-request-id": testRequestID,
+	"http.url":    "http://reviews:8000/reviews/1",
+	"http.method": "GET", "downstream_cluster": "-", "user_agent": "curl/8", "http.protocol": "HTTP/1.1",
+	"peer.address": "10.244.0.5",
+	"request_size": "3", "response_size": "357", "component": "proxy",
+	"upstream_cluster":      "inbound-vip|8000|http|reviews.default.svc.cluster.local",
+	"upstream_cluster.name": "reviews", "upstream_address": "10.244.1.7:8000", "http.status_code": "200",
+	"response_flags":           "-",
+	"istio.canonical_revision": "latest", "istio.source_workload": "curl", "pod": "w-1", "nope": "dflt",
+	"user": "alice", "lang": "none",
 	"istio.authorization.dry_run.allow_policy.result": "denied", "code": "200",
 }
 
@@ -187,11 +202,15 @@ func TestZipkinExport(t *testing.T) {
 	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
 	tr := newTracer(t, p, zipkinTracingJSON(`,"collector_hostname":"zipkin.istio-system"`))
 
-	in := headerMap{"x-b3-traceid": "463ac35c9f6413ad48485a3953bb6124", "x-b3-spanid": "a2fb4a1d1a96d312", "x-b3-sampled": "1", "b3": ""}
+	in := headerMap{
+		"x-b3-traceid": "463ac35c9f6413ad48485a3953bb6124", "x-b3-spanid": "a2fb4a1d1a96d312",
+		"x-b3-sampled": "1", "b3": "",
+	}
 	span := tr.Start(in, NotTraced) // the caller's decision holds
 	out := headerMap{}
 	span.Inject(out)
-	if out["x-b3-traceid"] != "463ac35c9f6413ad48485a3953bb6124" || out["x-b3-parentspanid"] != "a2fb4a1d1a96d312" || out["x-b3-sampled"] != "1" ||
+	if out["x-b3-traceid"] != "463ac35c9f6413ad48485a3953bb6124" || out["x-b3-parentspanid"] != "a2fb4a1d1a96d312" ||
+		out["x-b3-sampled"] != "1" ||
 		len(out["x-b3-spanid"]) != 16 || out["x-b3-spanid"] == "a2fb4a1d1a96d312" || out["traceparent"] != "" {
 		t.Errorf("injected %v", out)
 	}
@@ -208,10 +227,12 @@ func TestZipkinExport(t *testing.T) {
 		t.Fatalf("%d spans, want 2", len(z.spans))
 	}
 	s := z.spans[0]
-	if s.TraceID.String() != "463ac35c9f6413ad48485a3953bb6124" || s.ID.String() != out["x-b3-spanid"] || s.ParentID.String() != "a2fb4a1d1a96d312" {
+	if s.TraceID.String() != "463ac35c9f6413ad48485a3953bb6124" || s.ID.String() != out["x-b3-spanid"] ||
+		s.ParentID.String() != "a2fb4a1d1a96d312" {
 		t.Errorf("ids %v %v %v", s.TraceID, s.ID, s.ParentID)
 	}
-	if s.Kind != model.Server || s.Name != "reviews.default.svc.cluster.local:8000/*" || s.Shared || s.Duration != 15*time.Millisecond ||
+	if s.Kind != model.Server || s.Name != "reviews.default.svc.cluster.local:8000/*" || s.Shared ||
+		s.Duration != 15*time.Millisecond ||
 		s.LocalEndpoint.ServiceName != "waypoint.default" || s.LocalEndpoint.IPv4.String() != "10.1.1.1" {
 		t.Errorf("span %+v %+v", s, s.LocalEndpoint)
 	}
@@ -224,10 +245,12 @@ func TestZipkinExport(t *testing.T) {
 	if got := strings.Join(events, "|"); got != wantPhaseEvents {
 		t.Errorf("events %s", got)
 	}
-	if s = z.spans[1]; s.ParentID != nil || s.Tags["error"] != "true" || s.Name != "reviews:8000" || s.TraceID.High == 0 {
+	if s = z.spans[1]; s.ParentID != nil || s.Tags["error"] != "true" || s.Name != "reviews:8000" ||
+		s.TraceID.High == 0 {
 		t.Errorf("root span of a failed request: %+v", s)
 	}
-	if q := z.requests[0]; q.Host != "zipkin.istio-system" || q.URL.Path != "/api/v2/spans" || q.Header.Get("Content-Type") != "application/json" {
+	if q := z.requests[0]; q.Host != "zipkin.istio-system" || q.URL.Path != "/api/v2/spans" ||
+		q.Header.Get("Content-Type") != "application/json" {
 		t.Errorf("request to %s%s, %v", q.Host, q.URL, q.Header)
 	}
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
@@ -239,7 +262,8 @@ func TestZipkinExport(t *testing.T) {
 func TestZipkinCollectorService(t *testing.T) {
 	z := startZipkin(t)
 	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
-	tr := newTracer(t, p, zipkinTracingJSON(`,"collector_service":{"http_uri":{"uri":"https://zipkin.example.com/custom?x=1","cluster":"c","timeout":"2s"},
+	tr := newTracer(t, p, zipkinTracingJSON(
+		`,"collector_service":{"http_uri":{"uri":"https://zipkin.example.com/custom?x=1","cluster":"c","timeout":"2s"},
 		"request_headers_to_add":[{"header":{"key":"X-Token","value":"%ENVIRONMENT(POD)%"}}]}`))
 	plain := newTracer(t, p, zipkinTracingJSON(""))
 	for _, tracer := range []*Tracer{tr, plain} {
@@ -260,27 +284,31 @@ func TestZipkinCollectorService(t *testing.T) {
 }
 
 func otelTracingJSON(service string) string {
-	return `{` + sampleAllJSON + `,"provider":{"name":"envoy.tracers.opentelemetry","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
+	return `{` + sampleAllJSON +
+		`,"provider":{"name":"envoy.tracers.opentelemetry","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
 	"service_name":"waypoint.default","resource_detectors":[{"name":"envoy.tracers.opentelemetry.resource_detectors.environment"}],` + service + `}}` + istioCustomTagsJSON + `}`
 }
 
 func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, out headerMap) {
 	t.Helper()
-	if req == nil || len(req.ResourceSpans) != 1 || len(req.ResourceSpans[0].ScopeSpans) != 1 || len(req.ResourceSpans[0].ScopeSpans[0].Spans) != 2 {
+	if req == nil || len(req.ResourceSpans) != 1 || len(req.ResourceSpans[0].ScopeSpans) != 1 ||
+		len(req.ResourceSpans[0].ScopeSpans[0].Spans) != 2 {
 		t.Fatalf("request %v", req)
 	}
 	res := map[string]string{}
 	for _, a := range req.ResourceSpans[0].Resource.Attributes {
 		res[a.Key] = a.Value.GetStringValue()
 	}
-	if res["service.name"] != "waypoint.default" || res["team"] != "blue" || res["tier"] != "gold" || res["telemetry.sdk.language"] != "go" {
+	if res["service.name"] != "waypoint.default" || res["team"] != "blue" || res["tier"] != "gold" ||
+		res["telemetry.sdk.language"] != "go" {
 		t.Errorf("resource %v", res)
 	}
 	s := req.ResourceSpans[0].ScopeSpans[0].Spans[0]
 	if got := fmt.Sprintf("00-%x-%x-01", s.TraceId, s.SpanId); got != out["traceparent"] {
 		t.Errorf("span %s, but injected was %s", got, out["traceparent"])
 	}
-	if s.Kind != tracepb.Span_SPAN_KIND_SERVER || s.Name != "op" || fmt.Sprintf("%x", s.ParentSpanId) != "00f067aa0ba902b7" || s.TraceState != "a=1" ||
+	if s.Kind != tracepb.Span_SPAN_KIND_SERVER || s.Name != "op" ||
+		fmt.Sprintf("%x", s.ParentSpanId) != "00f067aa0ba902b7" || s.TraceState != "a=1" ||
 		s.EndTimeUnixNano-s.StartTimeUnixNano != 15e6 || s.Status.GetCode() != tracepb.Status_STATUS_CODE_UNSET {
 		t.Errorf("span %v", s)
 	}
@@ -293,7 +321,8 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 	compareTags(t, tags, wantTags)
 	var events []string
 	for _, e := range s.Events {
-		at, took := time.Duration(e.TimeUnixNano-s.StartTimeUnixNano), time.Duration(e.Attributes[0].Value.GetIntValue())*time.Microsecond
+		at, took := time.Duration(e.TimeUnixNano-s.StartTimeUnixNano),
+			time.Duration(e.Attributes[0].Value.GetIntValue())*time.Microsecond
 		if len(e.Attributes) != 1 || e.Attributes[0].Key != "duration_us" {
 			t.Errorf("event %v", e)
 		}
@@ -302,17 +331,21 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 	if got := strings.Join(events, "|"); got != wantPhaseEvents {
 		t.Errorf("events %s", got)
 	}
-	if bad := req.ResourceSpans[0].ScopeSpans[0].Spans[1]; bad.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR || len(bad.ParentSpanId) != 0 {
+	if bad := req.ResourceSpans[0].ScopeSpans[0].Spans[1]; bad.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR ||
+		len(bad.ParentSpanId) != 0 {
 		t.Errorf("root span of a failed request: %v", bad)
 	}
 }
 
 func traceChildAndRootSpans(t *testing.T, tr *Tracer) headerMap {
 	t.Helper()
-	span := tr.Start(headerMap{"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01", "tracestate": "a=1"}, NotTraced)
+	span := tr.Start(headerMap{
+		"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01", "tracestate": "a=1",
+	}, NotTraced)
 	out := headerMap{}
 	span.Inject(out)
-	if !strings.HasPrefix(out["traceparent"], "00-4bf92f3577b34da6a3ce929d0e0e4736-") || out["tracestate"] != "a=1" || span.TraceID() != "4bf92f3577b34da6a3ce929d0e0e4736" {
+	if !strings.HasPrefix(out["traceparent"], "00-4bf92f3577b34da6a3ce929d0e0e4736-") || out["tracestate"] != "a=1" ||
+		span.TraceID() != "4bf92f3577b34da6a3ce929d0e0e4736" {
 		t.Errorf("injected %v", out)
 	}
 	span.Finish(sampleRecord(), "op")
@@ -331,7 +364,9 @@ func serveOTLP(t *testing.T) (addr string, s *otlpServer) {
 		t.Fatal(err)
 	}
 	srv := grpc.NewServer()
-	s = &otlpServer{requests: make(chan *coltracepb.ExportTraceServiceRequest, 4), requestMetadata: make(chan metadata.MD, 4)}
+	s = &otlpServer{
+		requests: make(chan *coltracepb.ExportTraceServiceRequest, 4), requestMetadata: make(chan metadata.MD, 4),
+	}
 	coltracepb.RegisterTraceServiceServer(srv, s)
 	go func() { _ = srv.Serve(l) }()
 	t.Cleanup(srv.Stop)
@@ -344,7 +379,9 @@ type otlpServer struct {
 	requestMetadata chan metadata.MD
 }
 
-func (s *otlpServer) Export(ctx context.Context, r *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
+func (s *otlpServer) Export(
+	ctx context.Context, r *coltracepb.ExportTraceServiceRequest,
+) (*coltracepb.ExportTraceServiceResponse, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	s.requestMetadata <- md
 	s.requests <- r
@@ -357,14 +394,17 @@ func TestOTLPExportOverGRPC(t *testing.T) {
 	addr, recv := serveOTLP(t)
 
 	p := NewProvider(testOptions(dialTo(addr)))
-	tr := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"outbound|4317||otel.obs.svc.cluster.local"},"initial_metadata":[{"key":"X-Key","value":"k"}]}`))
+	tr := newTracer(t, p,
+		otelTracingJSON(
+			`"grpc_service":{"envoy_grpc":{"cluster_name":"outbound|4317||otel.obs.svc.cluster.local"},"initial_metadata":[{"key":"X-Key","value":"k"}]}`))
 	out := traceChildAndRootSpans(t, tr)
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
 		t.Fatalf("counts %+v", c)
 	}
 	md := <-recv.requestMetadata
-	if a := md.Get(":authority"); len(a) != 1 || a[0] != "otel.obs.svc.cluster.local:4317" || len(md.Get("x-key")) != 1 {
+	if a := md.Get(":authority"); len(a) != 1 || a[0] != "otel.obs.svc.cluster.local:4317" ||
+		len(md.Get("x-key")) != 1 {
 		t.Errorf("metadata %v", md)
 	}
 	checkOTLPRequest(t, <-recv.requests, out)
@@ -387,7 +427,9 @@ func TestOTLPExportOverHTTP(t *testing.T) {
 	}))
 	defer srv.Close()
 	p := NewProvider(testOptions(dialTo(srv.Listener.Addr().String())))
-	tr := newTracer(t, p, otelTracingJSON(`"http_service":{"http_uri":{"uri":"http://otel.example.com/v1/traces","cluster":"c","timeout":"3s"},"request_headers_to_add":[{"header":{"key":"X-Key","value":"k"}}]}`))
+	tr := newTracer(t, p,
+		otelTracingJSON(
+			`"http_service":{"http_uri":{"uri":"http://otel.example.com/v1/traces","cluster":"c","timeout":"3s"},"request_headers_to_add":[{"header":{"key":"X-Key","value":"k"}}]}`))
 	out := traceChildAndRootSpans(t, tr)
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
@@ -466,14 +508,22 @@ func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
 	for _, c := range []struct{ config, want string }{
-		{`{"provider":{"name":"envoy.tracers.datadog","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.DatadogConfig"}}}`, "envoy.tracers.datadog: type type.googleapis.com/envoy.config.trace.v3.DatadogConfig is not supported"},
-		{`{"provider":{"name":"envoy.tracers.skywalking","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.SkyWalkingConfig"}}}`, "SkyWalkingConfig is not supported"},
+		{
+			`{"provider":{"name":"envoy.tracers.datadog","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.DatadogConfig"}}}`, "envoy.tracers.datadog: type type.googleapis.com/envoy.config.trace.v3.DatadogConfig is not supported",
+		},
+		{
+			`{"provider":{"name":"envoy.tracers.skywalking","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.SkyWalkingConfig"}}}`, "SkyWalkingConfig is not supported",
+		},
 		{`{"operation":"%NOPE%"}`, "tracing.operation: operator %NOPE%"},
 		{otelTracingJSON(`"max_cache_size":null`), "grpc_service or http_service is required"},
 		{otelTracingJSON(`"grpc_service":{"google_grpc":{"target_uri":"x"}}`), "google_grpc is not supported"},
-		{strings.Replace(zipkinTracingJSON(""), "outbound|9411||zipkin.istio-system.svc.cluster.local", "", 1), "collector_cluster is empty"},
+		{
+			strings.Replace(zipkinTracingJSON(""), "outbound|9411||zipkin.istio-system.svc.cluster.local", "", 1),
+			"collector_cluster is empty",
+		},
 	} {
-		if _, _, err := p.Tracer(parseTracing(t, c.config), DefaultRequestID); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, _, err := p.Tracer(parseTracing(t, c.config), DefaultRequestID); err == nil ||
+			!strings.Contains(err.Error(), c.want) {
 			t.Errorf("error %v, want %q in it", err, c.want)
 		}
 	}
@@ -483,13 +533,17 @@ func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 	if s := datadog.Start(headerMap{}, reason); ReasonOf(marked) != Sampled || s.Sampled() {
 		t.Errorf("without a provider that is supported the request id is %s, sampled %t", marked, s.Sampled())
 	}
-	_, unsupported, err := p.Tracer(parseTracing(t, `{"spawn_upstream_span":true,"custom_tags":[{"tag":"x","value":"%NOPE%"}],"provider":{"name":"otel","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
+	_, unsupported, err := p.Tracer(parseTracing(t,
+		`{"spawn_upstream_span":true,"custom_tags":[{"tag":"x","value":"%NOPE%"}],"provider":{"name":"otel","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
 		"grpc_service":{"envoy_grpc":{"cluster_name":"c"}},"sampler":{"name":"dynatrace"},"resource_detectors":[{"name":"custom"}]}}}`), DefaultRequestID)
 	if err != nil {
 		t.Fatal(err)
 	}
 	all := strings.Join(unsupported, "\n")
-	for _, want := range []string{"tracing.spawn_upstream_span", "tracing.provider otel.sampler dynatrace", "resource_detectors custom", "tracing.custom_tags[x]: operator %NOPE%"} {
+	for _, want := range []string{
+		"tracing.spawn_upstream_span", "tracing.provider otel.sampler dynatrace", "resource_detectors custom",
+		"tracing.custom_tags[x]: operator %NOPE%",
+	} {
 		if !strings.Contains(all, want) {
 			t.Errorf("%s is not reported: %q", want, unsupported)
 		}

@@ -41,7 +41,8 @@ func collectorCluster(config *anypb.Any) string {
 	case *tracev3.ZipkinConfig:
 		return firstNonEmpty(c.GetCollectorService().GetHttpUri().GetCluster(), c.GetCollectorCluster())
 	case *tracev3.OpenTelemetryConfig:
-		return firstNonEmpty(c.GetGrpcService().GetEnvoyGrpc().GetClusterName(), c.GetHttpService().GetHttpUri().GetCluster())
+		return firstNonEmpty(c.GetGrpcService().GetEnvoyGrpc().GetClusterName(),
+			c.GetHttpService().GetHttpUri().GetCluster())
 	case *tracev3.DatadogConfig:
 		return c.GetCollectorCluster()
 	case *tracev3.SkyWalkingConfig:

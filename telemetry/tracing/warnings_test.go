@@ -50,25 +50,31 @@ func TestLogNamesProviderAndCluster(t *testing.T) {
 	span.Finish(sampleRecord(), "op")
 	closeProvider(t, p)
 	const zipkin = `provider=envoy.tracers.zipkin cluster=outbound|9411||zipkin.istio-system.svc.cluster.local error="`
-	if want := `level=WARN msg="dropped spans that could not be delivered to the trace collector" ` + zipkin + `collector responded with 403 Forbidden" lost=1`; strings.TrimSpace(log.drain()) != want {
+	if want := `level=WARN msg="dropped spans that could not be delivered to the trace collector" ` + zipkin +
+		`collector responded with 403 Forbidden" lost=1`; strings.TrimSpace(log.drain()) != want {
 		t.Errorf("no line %s", want)
 	}
 
-	datadog := parseTracing(t, `{"provider":{"name":"envoy.tracers.datadog","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.DatadogConfig",
+	datadog := parseTracing(t,
+		`{"provider":{"name":"envoy.tracers.datadog","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.DatadogConfig",
 		"collector_cluster":"outbound|8126||agent.obs.svc.cluster.local"}}}`)
 	for range 400 { // services
 		if _, _, err := p.Tracer(datadog, DefaultRequestID); err == nil {
 			t.Fatal("Datadog is supported")
 		}
 	}
-	if got, want := log.drain(), `level=WARN msg="tracing is disabled because its configuration is not supported" provider=envoy.tracers.datadog `+
-		`cluster=outbound|8126||agent.obs.svc.cluster.local error="type type.googleapis.com/envoy.config.trace.v3.DatadogConfig is not supported; use zipkin or opentelemetry"`; strings.TrimSpace(got) != want {
+	if got, want := log.drain(),
+		`level=WARN msg="tracing is disabled because its configuration is not supported" provider=envoy.tracers.datadog `+
+			`cluster=outbound|8126||agent.obs.svc.cluster.local error="type type.googleapis.com/envoy.config.trace.v3.DatadogConfig is not supported; use zipkin or opentelemetry"`; strings.TrimSpace(got) != want {
 		t.Errorf("logged %s, want %s", got, want)
 	}
-	if _, _, err := p.Tracer(parseTracing(t, strings.Replace(zipkinTracingJSON(""), `"client_sampling"`, `"spawn_upstream_span":true,"client_sampling"`, 1)), DefaultRequestID); err != nil {
+	if _, _, err := p.Tracer(parseTracing(t, strings.Replace(zipkinTracingJSON(""), `"client_sampling"`,
+		`"spawn_upstream_span":true,"client_sampling"`, 1)), DefaultRequestID); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := log.drain(), `level=WARN msg="tracing is enabled, but some of its settings are not supported" `+zipkin+`tracing.spawn_upstream_span: ignored; only one span is created per request"`; strings.TrimSpace(got) != want {
+	if got, want := log.drain(), `level=WARN msg="tracing is enabled, but some of its settings are not supported" `+
+		zipkin+`tracing.spawn_upstream_span: ignored; only one span is created per request"`; strings.TrimSpace(got) !=
+		want {
 		t.Errorf("logged %s, want %s", got, want)
 	}
 	closeProvider(t, p)

@@ -36,7 +36,8 @@ func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*exporter, err
 		if cluster == "" {
 			return nil, errors.New("collector_cluster is empty")
 		}
-		if c, err = httpservice.NewFor(cluster, config.GetCollectorEndpoint(), config.GetCollectorHostname(), o.clientOptions()); err != nil {
+		if c, err = httpservice.NewFor(cluster, config.GetCollectorEndpoint(), config.GetCollectorHostname(),
+			o.clientOptions()); err != nil {
 			return nil, fmt.Errorf("collector_cluster, collector_endpoint: %w", err)
 		}
 	}

@@ -15,21 +15,40 @@ import (
 // Spans look as zipkin-go writes them.
 func TestZipkinJSONMatchesLibrary(t *testing.T) {
 	start := time.Date(2026, 11, 28, 12, 0, 0, 123456789, time.UTC)
-	four, six := zipkinEndpoint{"Waypoint.Default", netip.MustParseAddr("10.0.0.1")}, zipkinEndpoint{"w", netip.MustParseAddr("2001:db8::1")}
+	four, six := zipkinEndpoint{"Waypoint.Default", netip.MustParseAddr("10.0.0.1")},
+		zipkinEndpoint{"w", netip.MustParseAddr("2001:db8::1")}
 	root := spanContext{traceHigh: 0xabc, traceLow: 0xdef, id: 0x12}
 	for name, c := range map[string]struct {
 		local zipkinEndpoint
 		span  finishedSpan
 	}{
-		"least":     {zipkinEndpoint{service: "w"}, finishedSpan{ctx: root, start: start}},
-		"no local":  {zipkinEndpoint{}, finishedSpan{ctx: root, start: start}},
-		"IPv4":      {four, finishedSpan{ctx: root, name: "Echo.Default:80/*", start: start, duration: 1499 * time.Nanosecond}},
-		"IPv6":      {six, finishedSpan{ctx: spanContext{traceHigh: 1, traceLow: 2, id: 3, sharedWithCaller: true}, start: start, duration: 1500 * time.Nanosecond}},
-		"short id":  {four, finishedSpan{ctx: spanContext{traceLow: 0xdef, id: 1, parentID: 0x00c0ffee}, start: start, duration: time.Hour}},
+		"least":    {zipkinEndpoint{service: "w"}, finishedSpan{ctx: root, start: start}},
+		"no local": {zipkinEndpoint{}, finishedSpan{ctx: root, start: start}},
+		"IPv4": {
+			four, finishedSpan{ctx: root, name: "Echo.Default:80/*", start: start, duration: 1499 * time.Nanosecond},
+		},
+		"IPv6": {
+			six, finishedSpan{
+				ctx: spanContext{traceHigh: 1, traceLow: 2, id: 3, sharedWithCaller: true}, start: start,
+				duration: 1500 * time.Nanosecond,
+			},
+		},
+		"short id": {
+			four, finishedSpan{
+				ctx: spanContext{traceLow: 0xdef, id: 1, parentID: 0x00c0ffee}, start: start, duration: time.Hour,
+			},
+		},
 		"own texts": {four, finishedSpan{ctx: pooledRootContext(), start: start, duration: time.Hour}},
 		"texts": {four, finishedSpan{ctx: root, name: "ÄÖ <a&b>", start: start, duration: time.Second,
-			tags: []spanTag{{name: "z", value: "\x00\xff\"\\\n\u2028"}, {name: "a", value: "plain"}, {name: "ü<", value: "~ "}}}},
-		"events":  {four, finishedSpan{ctx: root, start: start, duration: time.Second, events: []spanEvent{{"policy", start.Add(499), 1200}, {"pool", start.Add(1501), 0}}}},
+			tags: []spanTag{
+				{name: "z", value: "\x00\xff\"\\\n\u2028"}, {name: "a", value: "plain"}, {name: "ü<", value: "~ "},
+			}}},
+		"events": {
+			four, finishedSpan{
+				ctx: root, start: start, duration: time.Second,
+				events: []spanEvent{{"policy", start.Add(499), 1200}, {"pool", start.Add(1501), 0}},
+			},
+		},
 		"no time": {four, finishedSpan{ctx: root, duration: time.Second, events: []spanEvent{{name: "policy"}}}},
 	} {
 		z := &zipkinExporter{localEndpointJSON: c.local.encodeJSON()}
@@ -56,8 +75,11 @@ func pooledRootContext() spanContext {
 // zipkinModel is a span as zipkin-go has it.
 func toZipkinModel(local zipkinEndpoint, f *finishedSpan) *model.SpanModel {
 	s := &model.SpanModel{
-		SpanContext: model.SpanContext{TraceID: model.TraceID{High: f.ctx.traceHigh, Low: f.ctx.traceLow}, ID: model.ID(f.ctx.id)},
-		Name:        f.name, Kind: model.Server, Shared: f.ctx.sharedWithCaller, Timestamp: f.start, Duration: max(f.duration, time.Microsecond), Tags: map[string]string{},
+		SpanContext: model.SpanContext{
+			TraceID: model.TraceID{High: f.ctx.traceHigh, Low: f.ctx.traceLow}, ID: model.ID(f.ctx.id),
+		},
+		Name: f.name, Kind: model.Server, Shared: f.ctx.sharedWithCaller, Timestamp: f.start,
+		Duration: max(f.duration, time.Microsecond), Tags: map[string]string{},
 	}
 	if f.ctx.parentID != 0 {
 		parent := model.ID(f.ctx.parentID)
@@ -73,7 +95,9 @@ func toZipkinModel(local zipkinEndpoint, f *finishedSpan) *model.SpanModel {
 	}
 	for _, e := range f.events {
 		if !f.start.IsZero() {
-			s.Annotations = append(s.Annotations, model.Annotation{Timestamp: e.timestamp, Value: e.name + " " + e.duration.Round(time.Microsecond).String()})
+			s.Annotations = append(s.Annotations, model.Annotation{
+				Timestamp: e.timestamp, Value: e.name + " " + e.duration.Round(time.Microsecond).String(),
+			})
 		}
 	}
 	for _, t := range f.tags {
@@ -92,9 +116,14 @@ func mustDecodeJSON(t *testing.T, text []byte) (v any) {
 
 func BenchmarkZipkinJSON(b *testing.B) {
 	local := zipkinEndpoint{"waypoint.default", netip.MustParseAddr("10.0.0.1")}
-	f := finishedSpan{ctx: pooledRootContext(), name: "echo.default.svc.cluster.local:80/*", start: time.Now(), duration: time.Millisecond}
-	for _, name := range []string{"component", "node_id", "guid:x-request-id", "http.url", "http.method", "http.protocol", "http.status_code", "user_agent",
-		"downstream_cluster", "peer.address", "request_size", "response_size", "response_flags", "upstream_cluster", "upstream_cluster.name", "istio.mesh_id"} {
+	f := finishedSpan{
+		ctx: pooledRootContext(), name: "echo.default.svc.cluster.local:80/*", start: time.Now(),
+		duration: time.Millisecond,
+	}
+	for _, name := range []string{"component", "node_id", "guid:x-request-id", "http.url", "http.method",
+		"http.protocol", "http.status_code", "user_agent",
+		"downstream_cluster", "peer.address", "request_size", "response_size", "response_flags", "upstream_cluster",
+		"upstream_cluster.name", "istio.mesh_id"} {
 		f.tags = append(f.tags, spanTag{name: name, value: "a value of usual length"})
 	}
 	b.Run("ours", func(b *testing.B) {

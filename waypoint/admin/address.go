@@ -13,9 +13,12 @@ import (
 func parseAddress(display string) *corev3.Address {
 	if internal, ok := strings.CutPrefix(display, "envoy://"); ok {
 		listener, id, _ := strings.Cut(internal, "/")
-		return &corev3.Address{Address: &corev3.Address_EnvoyInternalAddress{EnvoyInternalAddress: &corev3.EnvoyInternalAddress{
-			AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: listener}, EndpointId: id,
-		}}}
+		return &corev3.Address{
+			Address: &corev3.Address_EnvoyInternalAddress{EnvoyInternalAddress: &corev3.EnvoyInternalAddress{
+				AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: listener},
+				EndpointId:           id,
+			}},
+		}
 	}
 	host, port, err := net.SplitHostPort(display)
 	n, perr := strconv.ParseUint(port, 10, 16)

@@ -36,13 +36,16 @@ func certificateDetails(name string, certs []*x509.Certificate) []*adminv3.Certi
 			d.DaysUntilExpiration = uint64(left / (24 * time.Hour))
 		}
 		for _, u := range c.URIs {
-			d.SubjectAltNames = append(d.SubjectAltNames, &adminv3.SubjectAlternateName{Name: &adminv3.SubjectAlternateName_Uri{Uri: u.String()}})
+			d.SubjectAltNames = append(d.SubjectAltNames,
+				&adminv3.SubjectAlternateName{Name: &adminv3.SubjectAlternateName_Uri{Uri: u.String()}})
 		}
 		for _, n := range c.DNSNames {
-			d.SubjectAltNames = append(d.SubjectAltNames, &adminv3.SubjectAlternateName{Name: &adminv3.SubjectAlternateName_Dns{Dns: n}})
+			d.SubjectAltNames = append(d.SubjectAltNames,
+				&adminv3.SubjectAlternateName{Name: &adminv3.SubjectAlternateName_Dns{Dns: n}})
 		}
 		for _, ip := range c.IPAddresses {
-			d.SubjectAltNames = append(d.SubjectAltNames, &adminv3.SubjectAlternateName{Name: &adminv3.SubjectAlternateName_IpAddress{IpAddress: ip.String()}})
+			d.SubjectAltNames = append(d.SubjectAltNames,
+				&adminv3.SubjectAlternateName{Name: &adminv3.SubjectAlternateName_IpAddress{IpAddress: ip.String()}})
 		}
 		out = append(out, d)
 	}

@@ -66,7 +66,9 @@ func applyMask(sections []dumpSection, text string) ([]proto.Message, *dumpError
 		}
 	}
 	if len(kept) == 0 {
-		return nil, &dumpError{http.StatusBadRequest, "FieldMask " + text + " could not be successfully applied to any configs."}
+		return nil, &dumpError{
+			http.StatusBadRequest, "FieldMask " + text + " could not be successfully applied to any configs.",
+		}
 	}
 	return kept, nil
 }
@@ -80,7 +82,9 @@ func selectElements(sections []dumpSection, field, mask string) ([]proto.Message
 	}
 	fd := sections[i].descriptor.Fields().ByName(protoreflect.Name(field))
 	if !fd.IsList() || fd.Message() == nil {
-		return nil, &dumpError{http.StatusBadRequest, field + " is not a repeated field. Use ?mask=" + field + " to get only this field"}
+		return nil, &dumpError{
+			http.StatusBadRequest, field + " is not a repeated field. Use ?mask=" + field + " to get only this field",
+		}
 	}
 	list := sections[i].build().ProtoReflect().Get(fd).List()
 	out := make([]proto.Message, list.Len())

@@ -20,15 +20,22 @@ import (
 // A listener that is written chain by chain reads as one that is written as a whole, and shows no key.
 func TestDumpStreamsLargeListener(t *testing.T) {
 	const key = "a private key"
-	l := &listenerv3.Listener{Name: "main_internal", PerConnectionBufferLimitBytes: wrapperspb.UInt32(1 << 20), TrafficDirection: corev3.TrafficDirection_INBOUND}
+	l := &listenerv3.Listener{
+		Name: "main_internal", PerConnectionBufferLimitBytes: wrapperspb.UInt32(1 << 20),
+		TrafficDirection: corev3.TrafficDirection_INBOUND,
+	}
 	for i := range 1500 {
-		c := &listenerv3.FilterChain{Name: fmt.Sprint("chain ", i), FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{strings.Repeat("s", 1000)}}}
+		c := &listenerv3.FilterChain{
+			Name:             fmt.Sprint("chain ", i),
+			FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{strings.Repeat("s", 1000)}},
+		}
 		if i == 700 {
-			c.TransportSocket = &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: packAny(t, &tlsv3.DownstreamTlsContext{
-				CommonTlsContext: &tlsv3.CommonTlsContext{TlsCertificates: []*tlsv3.TlsCertificate{{
-					PrivateKey: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: key}},
-				}}},
-			})}}
+			c.TransportSocket = &corev3.TransportSocket{Name: "tls",
+				ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: packAny(t, &tlsv3.DownstreamTlsContext{
+					CommonTlsContext: &tlsv3.CommonTlsContext{TlsCertificates: []*tlsv3.TlsCertificate{{
+						PrivateKey: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: key}},
+					}}},
+				})}}
 		}
 		l.FilterChains = append(l.FilterChains, c)
 	}
@@ -38,9 +45,11 @@ func TestDumpStreamsLargeListener(t *testing.T) {
 	}
 	redactMessage(l.ProtoReflect(), false)
 	section := func(a *anypb.Any) proto.Message {
-		return &adminv3.ListenersConfigDump{VersionInfo: "1", DynamicListeners: []*adminv3.ListenersConfigDump_DynamicListener{{
-			Name: "main_internal", ActiveState: &adminv3.ListenersConfigDump_DynamicListenerState{VersionInfo: "2", Listener: a},
-		}}}
+		return &adminv3.ListenersConfigDump{VersionInfo: "1",
+			DynamicListeners: []*adminv3.ListenersConfigDump_DynamicListener{{
+				Name:        "main_internal",
+				ActiveState: &adminv3.ListenersConfigDump_DynamicListenerState{VersionInfo: "2", Listener: a},
+			}}}
 	}
 	var got, want bytes.Buffer
 	if err := writeDump(&got, []proto.Message{section(redact(a))}); err != nil {
@@ -80,7 +89,11 @@ func BenchmarkDumpLargeListener(b *testing.B) {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			l := &listenerv3.Listener{Name: "main_internal"}
 			for i := range n {
-				l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{Name: fmt.Sprint(i), FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{strings.Repeat("s", 4000)}}})
+				l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{
+					Name: fmt.Sprint(i), FilterChainMatch: &listenerv3.FilterChainMatch{
+						ServerNames: []string{strings.Repeat("s", 4000)},
+					},
+				})
 			}
 			a, err := anypb.New(l)
 			if err != nil {
@@ -104,11 +117,16 @@ func (*discardWriter) Write(b []byte) (int, error) { return len(b), nil }
 // An extension of more than a megabyte, such as the routes of a very large service, does not end the dump.
 func TestDumpHandlesLargeExtension(t *testing.T) {
 	name := strings.Repeat("s", maxWholeDecodeBytes+1)
-	l := &listenerv3.Listener{Name: "main_internal", FilterChains: []*listenerv3.FilterChain{{Filters: []*listenerv3.Filter{{
-		ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: packAny(t, &hcmv3.HttpConnectionManager{StatPrefix: name})},
-	}}}}}
+	l := &listenerv3.Listener{Name: "main_internal",
+		FilterChains: []*listenerv3.FilterChain{{Filters: []*listenerv3.Filter{{
+			ConfigType: &listenerv3.Filter_TypedConfig{
+				TypedConfig: packAny(t, &hcmv3.HttpConnectionManager{StatPrefix: name}),
+			},
+		}}}}}
 	var got bytes.Buffer
-	section := &adminv3.ListenersConfigDump{StaticListeners: []*adminv3.ListenersConfigDump_StaticListener{{Listener: packAny(t, l)}}}
+	section := &adminv3.ListenersConfigDump{
+		StaticListeners: []*adminv3.ListenersConfigDump_StaticListener{{Listener: packAny(t, l)}},
+	}
 	if err := writeDump(&got, []proto.Message{section}); err != nil {
 		t.Fatal(err)
 	}

@@ -28,7 +28,9 @@ func (s *Server) routeSection(names nameFilter) proto.Message {
 		}
 	}
 	for _, e := range filterEntries(s.sources.XDS().Snapshot(xdsclient.TypeRoute), names) {
-		r := &adminv3.RoutesConfigDump_DynamicRouteConfig{ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated)}
+		r := &adminv3.RoutesConfigDump_DynamicRouteConfig{
+			ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+		}
 		r.VersionInfo, r.RouteConfig = acceptedVersion(e)
 		d.DynamicRouteConfigs = append(d.DynamicRouteConfigs, r)
 	}

@@ -41,7 +41,9 @@ func (s *Server) dumpSections(names nameFilter, includeEDS bool) []dumpSection {
 	}
 	return append(all,
 		of(&adminv3.ListenersConfigDump{}, s.listenerSection),
-		of(&adminv3.ScopedRoutesConfigDump{}, func(nameFilter) proto.Message { return &adminv3.ScopedRoutesConfigDump{} }),
+		of(&adminv3.ScopedRoutesConfigDump{}, func(nameFilter) proto.Message {
+			return &adminv3.ScopedRoutesConfigDump{}
+		}),
 		of(&adminv3.RoutesConfigDump{}, s.routeSection),
 		of(&adminv3.SecretsConfigDump{}, s.secretSection),
 	)
@@ -49,12 +51,17 @@ func (s *Server) dumpSections(names nameFilter, includeEDS bool) []dumpSection {
 
 // bootstrapSection says in Envoy's words what this program does: everything by delta ADS.
 func (s *Server) bootstrapSection(nameFilter) proto.Message {
-	ads := &corev3.ConfigSource{ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}}, ResourceApiVersion: corev3.ApiVersion_V3}
+	ads := &corev3.ConfigSource{
+		ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
+		ResourceApiVersion:    corev3.ApiVersion_V3,
+	}
 	b := &bootstrapv3.Bootstrap{
 		Node: s.sources.Node(),
 		DynamicResources: &bootstrapv3.Bootstrap_DynamicResources{
 			LdsConfig: ads, CdsConfig: ads,
-			AdsConfig: &corev3.ApiConfigSource{ApiType: corev3.ApiConfigSource_DELTA_GRPC, TransportApiVersion: corev3.ApiVersion_V3},
+			AdsConfig: &corev3.ApiConfigSource{
+				ApiType: corev3.ApiConfigSource_DELTA_GRPC, TransportApiVersion: corev3.ApiVersion_V3,
+			},
 		},
 	}
 	if a := s.AdminAddr(); a != nil {
@@ -69,7 +76,9 @@ func (s *Server) clusterSection(names nameFilter) proto.Message {
 	snap := s.sources.XDS().Snapshot(xdsclient.TypeCluster)
 	d := &adminv3.ClustersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range filterEntries(snap, names) {
-		c := &adminv3.ClustersConfigDump_DynamicCluster{ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated)}
+		c := &adminv3.ClustersConfigDump_DynamicCluster{
+			ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+		}
 		c.VersionInfo, c.Cluster = acceptedVersion(e)
 		// istioctl takes for granted that an active cluster has its resource.
 		if e.Accepted == nil || s.isClusterWarming(e.Name) {
@@ -90,7 +99,9 @@ func (s *Server) isClusterWarming(name string) bool {
 func (s *Server) extensionSection(names nameFilter) proto.Message {
 	d := &adminv3.EcdsConfigDump{}
 	for _, e := range filterEntries(s.sources.XDS().Snapshot(xdsclient.TypeExtensionConfig), names) {
-		f := &adminv3.EcdsConfigDump_EcdsFilterConfig{ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated)}
+		f := &adminv3.EcdsConfigDump_EcdsFilterConfig{
+			ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+		}
 		f.VersionInfo, f.EcdsFilter = acceptedVersion(e)
 		d.EcdsFilters = append(d.EcdsFilters, f)
 	}
@@ -101,7 +112,9 @@ func (s *Server) extensionSection(names nameFilter) proto.Message {
 func (s *Server) endpointSection(names nameFilter) proto.Message {
 	d := &adminv3.EndpointsConfigDump{}
 	for _, e := range filterEntries(s.sources.XDS().Snapshot(xdsclient.TypeEndpoint), names) {
-		c := &adminv3.EndpointsConfigDump_DynamicEndpointConfig{ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated)}
+		c := &adminv3.EndpointsConfigDump_DynamicEndpointConfig{
+			ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+		}
 		c.VersionInfo, c.EndpointConfig = acceptedVersion(e)
 		d.DynamicEndpointConfigs = append(d.DynamicEndpointConfigs, c)
 	}
@@ -128,7 +141,8 @@ func (s *Server) listenerSection(names nameFilter) proto.Message {
 		l := &adminv3.ListenersConfigDump_DynamicListener{Name: e.Name, ErrorState: errorState(e.Failure)}
 		if e.Accepted != nil {
 			l.ActiveState = &adminv3.ListenersConfigDump_DynamicListenerState{
-				VersionInfo: e.Accepted.Version, Listener: redact(e.Accepted.Any()), LastUpdated: timestampOrNil(e.LastUpdated),
+				VersionInfo: e.Accepted.Version, Listener: redact(e.Accepted.Any()),
+				LastUpdated: timestampOrNil(e.LastUpdated),
 			}
 		}
 		d.DynamicListeners = append(d.DynamicListeners, l)

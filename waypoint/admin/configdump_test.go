@@ -63,7 +63,8 @@ func TestDumpEchoesResources(t *testing.T) {
 	w := newTestEnv(t, unknownExtensionListener(), &listenerv3.Listener{Name: badListener}, clusterWithoutEndpoints())
 	body := w.get("/config_dump?include_eds")
 	sections := parseDump(t, body)
-	wantSections := []string{"BootstrapConfigDump", "ClustersConfigDump", "EcdsConfigDump", "EndpointsConfigDump", "ListenersConfigDump",
+	wantSections := []string{"BootstrapConfigDump", "ClustersConfigDump", "EcdsConfigDump", "EndpointsConfigDump",
+		"ListenersConfigDump",
 		"RoutesConfigDump", "ScopedRoutesConfigDump", "SecretsConfigDump"}
 	if got := slices.Sorted(maps.Keys(sections)); !slices.Equal(got, wantSections) {
 		t.Errorf("sections %v", got)
@@ -80,7 +81,8 @@ func TestDumpEchoesResources(t *testing.T) {
 		}
 	}
 	clusters := decodeSection(t, sections, &adminv3.ClustersConfigDump{})
-	if active, warming := clusters.GetDynamicActiveClusters(), clusters.GetDynamicWarmingClusters(); len(active) != len(w.sent[xdsclient.TypeCluster])-1 ||
+	if active, warming := clusters.GetDynamicActiveClusters(),
+		clusters.GetDynamicWarmingClusters(); len(active) != len(w.sent[xdsclient.TypeCluster])-1 ||
 		len(warming) != 1 {
 		t.Errorf("%d active clusters, warming are %v", len(active), warming)
 	} else {
@@ -106,7 +108,8 @@ func TestDumpEchoesResources(t *testing.T) {
 	for _, l := range decodeSection(t, sections, &adminv3.ListenersConfigDump{}).GetDynamicListeners() {
 		switch l.GetName() {
 		case badListener:
-			if l.GetActiveState() != nil || !strings.Contains(l.GetErrorState().GetDetails(), "must be set") || l.GetErrorState().GetFailedConfiguration() == nil {
+			if l.GetActiveState() != nil || !strings.Contains(l.GetErrorState().GetDetails(), "must be set") ||
+				l.GetErrorState().GetFailedConfiguration() == nil {
 				t.Errorf("the rejected listener is dumped as %v", l)
 			}
 		case "odd": // istioctl's own copy of it loses the content as well
@@ -121,14 +124,17 @@ func TestDumpEchoesResources(t *testing.T) {
 	if names != len(w.sent[xdsclient.TypeListener])-2 {
 		t.Errorf("%d listeners", names)
 	}
-	for _, want := range []string{`"@type": "type.googleapis.com/example.not.Linked"`, `"undecoded_bytes": 8`, `"undecoded_sha256": "`} {
+	for _, want := range []string{
+		`"@type": "type.googleapis.com/example.not.Linked"`, `"undecoded_bytes": 8`, `"undecoded_sha256": "`,
+	} {
 		if !strings.Contains(body, want) {
 			t.Errorf("the unknown extension is not described: no %s", want)
 		}
 	}
 
 	boot := decodeSection(t, sections, &adminv3.BootstrapConfigDump{})
-	if boot.GetBootstrap().GetNode().GetId() != nodeID || boot.GetBootstrap().GetAdmin().GetAddress().GetSocketAddress().GetAddress() != "127.0.0.1" {
+	if boot.GetBootstrap().GetNode().GetId() != nodeID ||
+		boot.GetBootstrap().GetAdmin().GetAddress().GetSocketAddress().GetAddress() != "127.0.0.1" {
 		t.Errorf("bootstrap %v", boot)
 	}
 }
@@ -173,7 +179,8 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 // A waypoint's routes stand in its listeners; istioctl says "no routes found" unless they appear as static ones.
 func TestInlineRoutesAreStatic(t *testing.T) {
 	w := newTestEnv(t)
-	routes := decodeSection(t, parseDump(t, w.get("/config_dump?mask=dynamic_route_configs,static_route_configs")), &adminv3.RoutesConfigDump{})
+	routes := decodeSection(t, parseDump(t, w.get("/config_dump?mask=dynamic_route_configs,static_route_configs")),
+		&adminv3.RoutesConfigDump{})
 	found := map[string]int{}
 	for _, r := range routes.GetStaticRouteConfigs() {
 		var rc routev3.RouteConfiguration
@@ -216,7 +223,8 @@ func TestDumpRedactsSecrets(t *testing.T) {
 	if got["ROOTCA"].GetValidationContext().GetTrustedCa().GetInlineBytes() == nil {
 		t.Errorf("ROOTCA: %v", got["ROOTCA"])
 	}
-	if warm := secrets.GetDynamicWarmingSecrets(); len(warm) != 1 || warm[0].GetName() != "kubernetes://never" || warm[0].GetVersionInfo() != "uninitialized" {
+	if warm := secrets.GetDynamicWarmingSecrets(); len(warm) != 1 || warm[0].GetName() != "kubernetes://never" ||
+		warm[0].GetVersionInfo() != "uninitialized" {
 		t.Errorf("warming: %v", warm)
 	}
 }
@@ -237,7 +245,8 @@ func TestDumpParameters(t *testing.T) {
 			t.Errorf("%s: %v, want %s alone", query, slices.Collect(maps.Keys(sections)), want)
 		}
 	}
-	if boot := decodeSection(t, parseDump(t, w.get("/config_dump?mask=bootstrap.node.id")), &adminv3.BootstrapConfigDump{}); boot.GetBootstrap().GetNode().GetId() != nodeID ||
+	if boot := decodeSection(t, parseDump(t, w.get("/config_dump?mask=bootstrap.node.id")),
+		&adminv3.BootstrapConfigDump{}); boot.GetBootstrap().GetNode().GetId() != nodeID ||
 		boot.GetBootstrap().GetDynamicResources() != nil || boot.GetLastUpdated() != nil {
 		t.Errorf("trimmed bootstrap: %v", boot)
 	}
@@ -260,7 +269,8 @@ func TestDumpParameters(t *testing.T) {
 	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?mask=nonsense")
 	w.expectStatus(http.StatusNotFound, http.MethodGet, "/config_dump?resource=nonsense")
 	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?resource=bootstrap")
-	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?resource=dynamic_active_clusters&mask=cluster.nonsense")
+	w.expectStatus(http.StatusBadRequest, http.MethodGet,
+		"/config_dump?resource=dynamic_active_clusters&mask=cluster.nonsense")
 	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?name_regex=(")
 	w.expectStatus(http.StatusNotFound, http.MethodGet, "/config_dump?resource=dynamic_endpoint_configs") // not without include_eds
 }

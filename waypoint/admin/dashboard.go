@@ -59,8 +59,14 @@ func Dashboard(replicas Replicas) http.Handler {
 	pages := []adminEndpoint{
 		{"/census", "report of unsupported configuration (?format=json)", false, d.serveSupportReport},
 		{"/certs", "certificates of all replicas", false, d.serveCerts},
-		{"/history", "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)", false, d.serveHistory},
-		{"/services", "services with their endpoints, policies and routes (?host= selects one)", false, d.serveServices},
+		{
+			"/history", "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)",
+			false, d.serveHistory,
+		},
+		{
+			"/services", "services with their endpoints, policies and routes (?host= selects one)", false,
+			d.serveServices,
+		},
 		{"/stats/prometheus", "metrics of all replicas, with a replica label (?filter=)", false, d.serveMetrics},
 		{"/tap", "live stream of completed requests as JSON lines", false, d.serveTap},
 		{"/top", "request totals by route and decisions by policy", false, d.serveTop},

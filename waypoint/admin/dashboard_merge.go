@@ -49,7 +49,8 @@ func (d dashboard) serveSupportReport(w http.ResponseWriter, r *http.Request) {
 	merged := &all[0]
 	for _, c := range all[1:] {
 		merged.Fields, merged.Notes = union(merged.Fields, c.Fields), union(merged.Notes, c.Notes)
-		merged.LastGood, merged.FailedParts = union(merged.LastGood, c.LastGood), union(merged.FailedParts, c.FailedParts)
+		merged.LastGood, merged.FailedParts = union(merged.LastGood, c.LastGood),
+			union(merged.FailedParts, c.FailedParts)
 		merged.Settings = union(merged.Settings, c.Settings)
 	}
 	if r.URL.Query().Get("format") == "json" {

@@ -66,7 +66,8 @@ func (d *dumpWriter) writeList(n int, prefix string, element func(i int, prefix 
 
 // message writes a message: in one piece, unless it is large.
 func (d *dumpWriter) writeMessage(m protoreflect.Message, prefix string) {
-	if a, ok := m.Interface().(*anypb.Any); ok && len(a.GetValue()) > maxWholeDecodeBytes && strings.HasPrefix(string(a.MessageName()), "envoy.config.") {
+	if a, ok := m.Interface().(*anypb.Any); ok && len(a.GetValue()) > maxWholeDecodeBytes &&
+		strings.HasPrefix(string(a.MessageName()), "envoy.config.") {
 		if mt, err := protoregistry.GlobalTypes.FindMessageByURL(a.GetTypeUrl()); err == nil {
 			d.writeLargeAny(a, mt.New(), prefix)
 			return

@@ -22,16 +22,21 @@ type adminEndpoint struct {
 // pages lists the admin port, sorted by path. /help and / are made from it.
 func (s *Server) endpoints() []adminEndpoint {
 	// Envoy's profilers write a file, which a read-only root has no place for.
-	noProfiler := staticHandler(http.StatusNotImplemented, contentTypeText, "not supported: use GET /debug/pprof/profile?seconds=30 or /debug/pprof/heap instead\n")
+	noProfiler := staticHandler(http.StatusNotImplemented, contentTypeText,
+		"not supported: use GET /debug/pprof/profile?seconds=30 or /debug/pprof/heap instead\n")
 	// No rather than nothing: the counters are Prometheus's, which takes a fall for a restart of the process.
-	noReset := staticHandler(http.StatusNotImplemented, contentTypeText, "counters cannot be reset: compare two readings, or restart the pod\n")
+	noReset := staticHandler(http.StatusNotImplemented, contentTypeText,
+		"counters cannot be reset: compare two readings, or restart the pod\n")
 	// There is no runtime layer that could override anything.
 	noRuntime := staticHandler(http.StatusOK, contentTypeJSON, "{\n \"layers\": [],\n \"entries\": {}\n}\n")
 	return []adminEndpoint{
 		{"/census", "report of unsupported configuration (?format=json)", false, s.serveSupportReport},
 		{"/certs", "certificates in use", false, s.serveCerts},
 		{"/clusters", "upstream clusters and their endpoints (?format=json)", false, s.serveClusters},
-		{"/config_dump", "configuration received from istiod (?resource, ?mask, ?name_regex, ?include_eds)", false, s.serveConfigDump},
+		{
+			"/config_dump", "configuration received from istiod (?resource, ?mask, ?name_regex, ?include_eds)", false,
+			s.serveConfigDump,
+		},
 		{"/contention", "time spent waiting for locks", false, s.serveContention},
 		{"/cpuprofiler", "not supported; use /debug/pprof/profile", true, noProfiler},
 		{"/debug/pprof/", "Go runtime profiles", false, pprofHandler().ServeHTTP},
@@ -40,8 +45,14 @@ func (s *Server) endpoints() []adminEndpoint {
 		{"/healthcheck/ok", "undo /healthcheck/fail", true, s.healthcheckHandler(true)},
 		{"/heapprofiler", "not supported; use /debug/pprof/heap", true, noProfiler},
 		{"/help", "list of admin endpoints", false, s.serveHelp},
-		{"/history", "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)", false, s.serveHistory},
-		{"/hot_restart_version", "always the same value, because hot restart is not supported", false, staticHandler(http.StatusOK, contentTypeText, hotRestartVersion+"\n")},
+		{
+			"/history", "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)",
+			false, s.serveHistory,
+		},
+		{
+			"/hot_restart_version", "always the same value, because hot restart is not supported", false,
+			staticHandler(http.StatusOK, contentTypeText, hotRestartVersion+"\n"),
+		},
 		{"/init_dump", "resources that startup is still waiting for", false, s.serveInitDump},
 		{"/listeners", "bound listeners (?format=json)", false, s.serveListeners},
 		{"/logging", "show or change log levels (?level=, ?<logger>=, ?paths=)", true, s.serveLogging},
@@ -51,12 +62,24 @@ func (s *Server) endpoints() []adminEndpoint {
 		{"/reopen_logs", "reopen access log files after rotation", true, s.serveReopenLogs},
 		{"/reset_counters", "not supported; Prometheus counters are never reset", true, noReset},
 		{"/runtime", "Envoy runtime values (always empty)", false, noRuntime},
-		{"/series", "number of label sets in Istio's metrics, and their high-cardinality labels (?format=json)", false, s.serveSeries},
+		{
+			"/series", "number of label sets in Istio's metrics, and their high-cardinality labels (?format=json)",
+			false, s.serveSeries,
+		},
 		{"/server_info", "version, state, options and node", false, s.serveServerInfo},
-		{"/services", "services with their endpoints, policies and routes (?host= selects one)", false, s.serveServices},
+		{
+			"/services", "services with their endpoints, policies and routes (?host= selects one)", false,
+			s.serveServices,
+		},
 		{"/stats", "counters and gauges (?filter=, ?usedonly, ?format=text|json|prometheus)", false, s.serveStats},
-		{"/stats/prometheus", "all metrics in Prometheus format (?filter=)", false, withSeriesFilter(s.sources.Registry().ProxyHandler())},
-		{"/tap", "live stream of completed requests as JSON lines (?service, ?path, ?status, ?client, ?cause)", false, s.serveTap},
+		{
+			"/stats/prometheus", "all metrics in Prometheus format (?filter=)", false,
+			withSeriesFilter(s.sources.Registry().ProxyHandler()),
+		},
+		{
+			"/tap", "live stream of completed requests as JSON lines (?service, ?path, ?status, ?client, ?cause)",
+			false, s.serveTap,
+		},
 		{"/top", "request totals by route and decisions by policy, used by waypoint top", false, s.serveTop},
 	}
 }

@@ -73,7 +73,8 @@ func TestClustersEndpoint(t *testing.T) {
 		if internal.GetServerListenerName() != "connect_originate" || internal.GetEndpointId() != "10.244.0.2:5000" {
 			t.Errorf("address %v", h.GetAddress())
 		}
-		if h.GetHealthStatus().GetEdsHealthStatus() != corev3.HealthStatus_HEALTHY || h.GetWeight() != 1 || !c.GetAddedViaApi() {
+		if h.GetHealthStatus().GetEdsHealthStatus() != corev3.HealthStatus_HEALTHY || h.GetWeight() != 1 ||
+			!c.GetAddedViaApi() {
 			t.Errorf("%v", c)
 		}
 		stats := map[string]uint64{}
@@ -94,7 +95,8 @@ func TestLoggingEndpoint(t *testing.T) {
 	w.expectStatus(http.StatusMethodNotAllowed, http.MethodGet, "/logging")
 	checkGolden(t, "logging.txt", w.expectStatus(http.StatusOK, http.MethodPost, "/logging"))
 
-	checkGolden(t, "logging-changed.txt", w.expectStatus(http.StatusOK, http.MethodPost, "/logging?paths=rbac:debug,http:error"))
+	checkGolden(t, "logging-changed.txt",
+		w.expectStatus(http.StatusOK, http.MethodPost, "/logging?paths=rbac:debug,http:error"))
 	if level.Level() != -4 {
 		t.Errorf("with one logger at debug the level is %v", level.Level())
 	}
@@ -102,11 +104,16 @@ func TestLoggingEndpoint(t *testing.T) {
 	if level.Level() != 12 {
 		t.Errorf("with all loggers at critical the level is %v", level.Level())
 	}
-	if got := w.expectStatus(http.StatusOK, http.MethodPost, "/logging?jwt=trace"); !strings.Contains(got, "\n  jwt: trace\n") || !strings.Contains(got, "\n  rbac: critical\n") {
+	if got := w.expectStatus(http.StatusOK, http.MethodPost,
+		"/logging?jwt=trace"); !strings.Contains(got, "\n  jwt: trace\n") ||
+		!strings.Contains(got, "\n  rbac: critical\n") {
 		t.Error(got)
 	}
-	for _, bad := range []string{"level=loud", "nobody=debug", "paths=rbac", "paths=rbac:debug,nobody:info", "level=info&rbac=debug"} {
-		if got := w.expectStatus(http.StatusBadRequest, http.MethodPost, "/logging?"+bad); !strings.Contains(got, "usage: /logging?") {
+	for _, bad := range []string{
+		"level=loud", "nobody=debug", "paths=rbac", "paths=rbac:debug,nobody:info", "level=info&rbac=debug",
+	} {
+		if got := w.expectStatus(http.StatusBadRequest, http.MethodPost,
+			"/logging?"+bad); !strings.Contains(got, "usage: /logging?") {
 			t.Error(got)
 		}
 	}
@@ -118,7 +125,8 @@ func TestLoggingEndpoint(t *testing.T) {
 func TestInfoEndpoints(t *testing.T) {
 	w := newTestEnv(t)
 	info := parseProtoJSON(t, w.get("/server_info"), &adminv3.ServerInfo{})
-	if info.GetNode().GetId() != nodeID || !strings.HasPrefix(info.GetVersion(), "0123456789abcdef/1.2.3/") || strings.Count(info.GetVersion(), "/") != 4 {
+	if info.GetNode().GetId() != nodeID || !strings.HasPrefix(info.GetVersion(), "0123456789abcdef/1.2.3/") ||
+		strings.Count(info.GetVersion(), "/") != 4 {
 		t.Errorf("%v", info)
 	}
 	var script struct{ State string }
@@ -141,24 +149,30 @@ func TestInfoEndpoints(t *testing.T) {
 
 	_, port, _ := strings.Cut(w.server.PrometheusAddr().String(), "]:")
 	listeners := w.get("/listeners")
-	for _, want := range []string{"connect_terminate::0.0.0.0:15008\n", "connect_terminate::[::]:15008\n", "prometheus::[::]:" + port + "\n"} {
+	for _, want := range []string{
+		"connect_terminate::0.0.0.0:15008\n", "connect_terminate::[::]:15008\n", "prometheus::[::]:" + port + "\n",
+	} {
 		if !strings.Contains(listeners, want) {
 			t.Errorf("no %q in %s", want, listeners)
 		}
 	}
 	statuses := parseProtoJSON(t, w.get("/listeners?format=json"), &adminv3.Listeners{}).GetListenerStatuses()
-	if last := statuses[len(statuses)-1]; last.GetName() != "connect_terminate" || last.GetLocalAddress().GetSocketAddress().GetPortValue() != 15008 ||
+	if last := statuses[len(statuses)-1]; last.GetName() != "connect_terminate" ||
+		last.GetLocalAddress().GetSocketAddress().GetPortValue() != 15008 ||
 		len(last.GetAdditionalLocalAddresses()) != 1 {
 		t.Errorf("%v", statuses)
 	}
 
-	if m := parseProtoJSON(t, w.get("/memory"), &adminv3.Memory{}); m.GetAllocated() == 0 || m.GetHeapSize() < m.GetAllocated() || m.GetTotalPhysicalBytes() < m.GetHeapSize() {
+	if m := parseProtoJSON(t, w.get("/memory"), &adminv3.Memory{}); m.GetAllocated() == 0 ||
+		m.GetHeapSize() < m.GetAllocated() || m.GetTotalPhysicalBytes() < m.GetHeapSize() {
 		t.Errorf("%v", m)
 	}
-	if got := w.get("/init_dump"); !strings.Contains(got, "secret kubernetes://never") || strings.Contains(got, "cluster ") {
+	if got := w.get("/init_dump"); !strings.Contains(got, "secret kubernetes://never") ||
+		strings.Contains(got, "cluster ") {
 		t.Error(got)
 	}
-	if got := w.get("/"); !strings.Contains(got, `<a href="/config_dump">`) || strings.Contains(got, `href="/quitquitquit"`) || strings.Contains(got, `method="post"`) {
+	if got := w.get("/"); !strings.Contains(got, `<a href="/config_dump">`) ||
+		strings.Contains(got, `href="/quitquitquit"`) || strings.Contains(got, `method="post"`) {
 		t.Error(got)
 	}
 	if got := w.get("/help"); !strings.Contains(got, "\n  /logging: ") {
@@ -178,7 +192,10 @@ func TestInfoEndpoints(t *testing.T) {
 // What bug-report fetches: one failure would cost it all eight. And the doubled slash of `istioctl x envoy-stats -o prom-merged`.
 func TestBugReportEndpoints(t *testing.T) {
 	w := newTestEnv(t)
-	for _, path := range []string{"certs", "clusters", "config_dump?include_eds", "listeners", "memory", "server_info", "stats/prometheus", "runtime"} {
+	for _, path := range []string{
+		"certs", "clusters", "config_dump?include_eds", "listeners", "memory", "server_info",
+		"stats/prometheus", "runtime",
+	} {
 		if w.get("/"+path) == "" {
 			t.Errorf("%s is empty", path)
 		}
@@ -220,7 +237,8 @@ func TestMutatingEndpoints(t *testing.T) {
 	for _, p := range w.server.endpoints() {
 		if p.mutates {
 			w.expectStatus(http.StatusMethodNotAllowed, http.MethodGet, p.path)
-			cross := w.doWithHeader(http.MethodPost, w.server.AdminAddr(), p.path, http.Header{"Sec-Fetch-Site": {"cross-site"}})
+			cross := w.doWithHeader(http.MethodPost, w.server.AdminAddr(), p.path,
+				http.Header{"Sec-Fetch-Site": {"cross-site"}})
 			if cross.status != http.StatusForbidden {
 				t.Errorf("another site's page may POST %s: %d", p.path, cross.status)
 			}
@@ -242,7 +260,8 @@ func TestMutatingEndpoints(t *testing.T) {
 		t.Error("skip_exit was asked for")
 	}
 	// The answer is complete although the process ends within the call.
-	if a := w.do(http.MethodPost, w.server.AdminAddr(), "/quitquitquit"); a.body != "OK\n" || a.header.Get("Content-Length") != "3" {
+	if a := w.do(http.MethodPost, w.server.AdminAddr(), "/quitquitquit"); a.body != "OK\n" ||
+		a.header.Get("Content-Length") != "3" {
 		t.Errorf("%+v", a)
 	}
 	<-w.quit
@@ -259,7 +278,8 @@ func TestStatsEndpoint(t *testing.T) {
 	for _, want := range []string{
 		"cluster_manager.active_clusters: 10\n", "cluster_manager.warming_clusters: 0\n",
 		"cluster_manager.cds.update_success: 1\n", "cluster_manager.cds.update_rejected: 0\n",
-		"listener_manager.lds.update_success: 1\n", "listener_manager.workers_started: 1\n", "listener_manager.total_listeners_active: 1\n",
+		"listener_manager.lds.update_success: 1\n", "listener_manager.workers_started: 1\n",
+		"listener_manager.total_listeners_active: 1\n",
 		"cluster.xds-grpc.upstream_cx_active: 1\n", "workload_discovery.total: 7\n", "server.version: 74565\n",
 	} {
 		if !strings.Contains(got, want) {
@@ -272,12 +292,15 @@ func TestStatsEndpoint(t *testing.T) {
 			Value uint64
 		}
 	}
-	if err := json.Unmarshal([]byte(w.get("/stats?format=json&filter=server.memory_heap_size")), &all); err != nil || len(all.Stats) != 1 || all.Stats[0].Value == 0 {
+	if err := json.Unmarshal([]byte(w.get("/stats?format=json&filter=server.memory_heap_size")), &all); err != nil ||
+		len(all.Stats) != 1 || all.Stats[0].Value == 0 {
 		t.Errorf("%v, %v", all, err)
 	}
 	for _, path := range []string{"/stats/prometheus?filter=xds-grpc", "/stats?format=prometheus&filter=xds-grpc"} {
 		prom := w.get(path)
-		if !strings.Contains(prom, "# TYPE envoy_cluster_upstream_cx_active gauge\nenvoy_cluster_upstream_cx_active{cluster_name=\"xds-grpc\"} 1\n") ||
+		if !strings.Contains(prom,
+			"# TYPE envoy_cluster_upstream_cx_active "+
+				"gauge\nenvoy_cluster_upstream_cx_active{cluster_name=\"xds-grpc\"} 1\n") ||
 			strings.Contains(prom, "istio_build") || strings.Contains(prom, "server_uptime") {
 			t.Error(prom)
 		}
@@ -295,13 +318,17 @@ func TestSeriesEndpoint(t *testing.T) {
 		chain.ObserveHTTP(&telemetry.Record{Start: time.Now(), ResponseCode: 200 + i})
 	}
 	got := w.get("/series")
-	for _, want := range []string{"label sets: 7 of 10000; unused label sets expire after 25h0m0s, or after 10m0s when more than half of the limit is in use\n", "over the limit since startup: 0;", "response_code                   7\n"} {
+	for _, want := range []string{
+		"label sets: 7 of 10000; unused label sets expire after 25h0m0s, or after 10m0s when more than half of the " +
+			"limit is in use\n", "over the limit since startup: 0;", "response_code                   7\n",
+	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)
 		}
 	}
 	var c metrics.Cardinality
-	if err := json.Unmarshal([]byte(w.get("/series?format=json")), &c); err != nil || c.LabelSets != 7 || c.Labels[0].Name != "response_code" {
+	if err := json.Unmarshal([]byte(w.get("/series?format=json")), &c); err != nil || c.LabelSets != 7 ||
+		c.Labels[0].Name != "response_code" {
 		t.Errorf("%v %+v", err, c)
 	}
 	// A filter of the metrics keeps what matches, with its TYPE line, and no other.
@@ -314,7 +341,10 @@ func TestSeriesEndpoint(t *testing.T) {
 func TestSupportReportEndpoint(t *testing.T) {
 	w := newTestEnv(t) // without filters and routes compiled, chains are refused: a long report
 	got := w.get("/census")
-	for _, want := range []string{"fields set in the active configuration, by level of support (class):", "honoured", "parts that fail closed: ", "Listener main_internal, filter chain", "env FOO"} {
+	for _, want := range []string{
+		"fields set in the active configuration, by level of support (class):", "honoured", "parts that fail closed: ",
+		"Listener main_internal, filter chain", "env FOO",
+	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)
 		}
@@ -331,7 +361,8 @@ func TestSupportReportEndpoint(t *testing.T) {
 	if err := json.Unmarshal([]byte(w.get("/census?format=json")), &c); err != nil {
 		t.Fatal(err)
 	}
-	if c.Counts["honoured"] == 0 || len(c.Refusals) == 0 || len(c.Fields) == 0 || c.Fields[0].Path == "" || c.Fields[0].Class != "inert" || c.Settings[0].Setting != "env FOO" || !c.Settings[0].Loud {
+	if c.Counts["honoured"] == 0 || len(c.Refusals) == 0 || len(c.Fields) == 0 || c.Fields[0].Path == "" ||
+		c.Fields[0].Class != "inert" || c.Settings[0].Setting != "env FOO" || !c.Settings[0].Loud {
 		t.Errorf("%+v", c)
 	}
 }

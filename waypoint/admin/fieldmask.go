@@ -68,7 +68,8 @@ func (m fieldMask) trimResource(msg protoreflect.Message) bool {
 	outer := fieldMask{}
 	for name, inner := range m {
 		fd := msg.Descriptor().Fields().ByName(name)
-		if len(inner) == 0 || fd == nil || fd.IsList() || fd.Message() == nil || fd.Message().FullName() != anyMessageName {
+		if len(inner) == 0 || fd == nil || fd.IsList() || fd.Message() == nil ||
+			fd.Message().FullName() != anyMessageName {
 			outer[name] = inner
 			continue
 		}
@@ -83,7 +84,9 @@ func (m fieldMask) trimResource(msg protoreflect.Message) bool {
 			if err != nil {
 				return false
 			}
-			msg.Set(fd, protoreflect.ValueOfMessage((&anypb.Any{TypeUrl: a.GetTypeUrl(), Value: trimmed}).ProtoReflect()))
+			msg.Set(fd, protoreflect.ValueOfMessage((&anypb.Any{
+				TypeUrl: a.GetTypeUrl(), Value: trimmed,
+			}).ProtoReflect()))
 		}
 	}
 	if !outer.isValidFor(msg.Descriptor()) {

@@ -21,7 +21,9 @@ func TestFieldMaskValidity(t *testing.T) {
 		"bootstrap,dynamic_listeners":        {false, false},
 	} {
 		m := parseMask(text)
-		got := [2]bool{m.isValidFor(listeners.ProtoReflect().Descriptor()), m.isValidFor(boot.ProtoReflect().Descriptor())}
+		got := [2]bool{
+			m.isValidFor(listeners.ProtoReflect().Descriptor()), m.isValidFor(boot.ProtoReflect().Descriptor()),
+		}
 		if got != want {
 			t.Errorf("%q fits %v, want %v", text, got, want)
 		}

@@ -23,8 +23,10 @@ import (
 // FuzzQueries: no path and no query of the admin port brings a page down, and a mask leaves nothing that it does not name.
 func FuzzQueries(f *testing.F) {
 	for _, s := range []string{
-		"/config_dump?resource=dynamic_active_clusters&mask=cluster.name,version_info", "/config_dump?mask=bootstrap.node.id&name_regex=a.*", "/config_dump?name_regex=(",
-		"/clusters?format=json", "/stats?filter=x&format=json&usedonly", "//stats/prometheus?filter=(a", "/logging?level=debug", "/listeners?format=json", "/census?format=json", "/series",
+		"/config_dump?resource=dynamic_active_clusters&mask=cluster.name,version_info",
+		"/config_dump?mask=bootstrap.node.id&name_regex=a.*", "/config_dump?name_regex=(",
+		"/clusters?format=json", "/stats?filter=x&format=json&usedonly", "//stats/prometheus?filter=(a",
+		"/logging?level=debug", "/listeners?format=json", "/census?format=json", "/series",
 	} {
 		f.Add(s)
 	}
@@ -34,12 +36,16 @@ func FuzzQueries(f *testing.F) {
 	}
 	logger := slog.New(slog.DiscardHandler)
 	client, err := xdsclient.New(xdsclient.Config{ // it is never run
-		Target: "127.0.0.1:1", Plaintext: true, Node: &corev3.Node{Id: nodeID}, Logger: logger, Wildcard: []string{xdsclient.TypeCluster},
+		Target: "127.0.0.1:1", Plaintext: true, Node: &corev3.Node{Id: nodeID}, Logger: logger,
+		Wildcard: []string{xdsclient.TypeCluster},
 	}, &testEnv{})
 	if err != nil {
 		f.Fatal(err)
 	}
-	empty := &testEnv{client: client, secrets: identity.NewStore(identity.StoreOptions{}), clusters: cluster.NewManager(cluster.Options{Logger: logger})}
+	empty := &testEnv{
+		client: client, secrets: identity.NewStore(identity.StoreOptions{}),
+		clusters: cluster.NewManager(cluster.Options{Logger: logger}),
+	}
 	f.Cleanup(empty.clusters.Close)
 	empty.report.Store(&config.Report{})
 	h := New(empty.sources(), Options{Logger: logger}).adminHandler()
@@ -49,7 +55,9 @@ func FuzzQueries(f *testing.F) {
 			return
 		}
 		w := httptest.NewRecorder()
-		h.ServeHTTP(w, &http.Request{Method: http.MethodGet, URL: u, Host: "localhost", Header: http.Header{}, RemoteAddr: "127.0.0.1:1"})
+		h.ServeHTTP(w, &http.Request{
+			Method: http.MethodGet, URL: u, Host: "localhost", Header: http.Header{}, RemoteAddr: "127.0.0.1:1",
+		})
 		if w.Code >= http.StatusInternalServerError && w.Code != http.StatusServiceUnavailable {
 			t.Errorf("status %d: %s", w.Code, w.Body)
 		}

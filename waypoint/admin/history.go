@@ -17,7 +17,8 @@ const maxHistoryHosts = 100
 func historyHosts(w http.ResponseWriter, r *http.Request) ([]string, bool) {
 	hosts := r.URL.Query()["host"]
 	if len(hosts) > maxHistoryHosts {
-		http.Error(w, fmt.Sprintf("too many host parameters: got %d, the limit is %d", len(hosts), maxHistoryHosts), http.StatusBadRequest)
+		http.Error(w, fmt.Sprintf("too many host parameters: got %d, the limit is %d", len(hosts), maxHistoryHosts),
+			http.StatusBadRequest)
 		return nil, false
 	}
 	return hosts, true

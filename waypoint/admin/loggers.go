@@ -23,7 +23,8 @@ var logLevels = []logLevel{
 }
 
 // loggerNames are Envoy's loggers. istioctl looks a name up in the list before it sets its level.
-var loggerNames = strings.Fields(`admin alternate_protocols_cache assert aws backtrace basic_auth cache_filter client compression
+var loggerNames = strings.Fields(
+	`admin alternate_protocols_cache assert aws backtrace basic_auth cache_filter client compression
 config conn_handler connection credential_injector decompression dns dynamic_forward_proxy envoy_bug ext_authz ext_proc file filter
 forward_proxy geolocation golang grpc happy_eyeballs hc health_checker http http2 hystrix init io jwt kafka key_value_store lua main
 matcher misc mongo multi_connection oauth2 pool quic quic_stream rate_limit_quota rbac rds redis rocketmq router runtime secret stats

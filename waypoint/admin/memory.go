@@ -22,8 +22,12 @@ func readMemory() *adminv3.Memory {
 		"/memory/classes/heap/released:bytes", // given back to the operating system
 		"/memory/classes/total:bytes",         // mapped by the runtime
 	)
-	objects, unused, free, released, total := v[0].Value.Uint64(), v[1].Value.Uint64(), v[2].Value.Uint64(), v[3].Value.Uint64(), v[4].Value.Uint64()
-	return &adminv3.Memory{Allocated: objects, HeapSize: objects + unused + free, PageheapUnmapped: released, PageheapFree: free, TotalPhysicalBytes: total - released}
+	objects, unused, free, released, total := v[0].Value.Uint64(), v[1].Value.Uint64(), v[2].Value.Uint64(),
+		v[3].Value.Uint64(), v[4].Value.Uint64()
+	return &adminv3.Memory{
+		Allocated: objects, HeapSize: objects + unused + free, PageheapUnmapped: released, PageheapFree: free,
+		TotalPhysicalBytes: total - released,
+	}
 }
 
 func readRuntimeMetrics(names ...string) []metrics.Sample {
@@ -38,5 +42,7 @@ func readRuntimeMetrics(names ...string) []metrics.Sample {
 // contentionPage answers /contention. Envoy counts cycles there; Go knows the time.
 func (s *Server) serveContention(w http.ResponseWriter, _ *http.Request) {
 	v := readRuntimeMetrics("/sync/mutex/wait/total:seconds")
-	writeResponse(w, http.StatusOK, contentTypeText, fmt.Sprintf("goroutines have waited a total of %.6f s for locks; see /debug/pprof/mutex for details\n", v[0].Value.Float64()))
+	writeResponse(w, http.StatusOK, contentTypeText,
+		fmt.Sprintf("goroutines have waited a total of %.6f s for locks; see /debug/pprof/mutex for details\n",
+			v[0].Value.Float64()))
 }

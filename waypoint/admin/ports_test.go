@@ -28,7 +28,8 @@ func TestHealthPort(t *testing.T) {
 	reason := errors.New("config not received from XDS server (is Istiod running?): cds updates: 0 successful")
 	w.readyErr.Store(&reason)
 	for range 3 {
-		if a := w.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, "is Istiod running?") {
+		if a := w.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusServiceUnavailable ||
+			!strings.Contains(a.body, "is Istiod running?") {
 			t.Errorf("%+v", a)
 		}
 	}
@@ -43,7 +44,8 @@ func TestKubeletProbeStartsRouteCounts(t *testing.T) {
 	if w.server.sources.Registry().Routes.On() {
 		t.Error("routes are counted before the kubelet's first probe")
 	}
-	w.doWithHeader(http.MethodGet, w.server.HealthAddr(), "/healthz/ready", http.Header{"User-Agent": {"kube-probe/1.34"}})
+	w.doWithHeader(http.MethodGet, w.server.HealthAddr(), "/healthz/ready",
+		http.Header{"User-Agent": {"kube-probe/1.34"}})
 	if !w.server.sources.Registry().Routes.On() {
 		t.Error("routes are not counted after the kubelet's first probe")
 	}
@@ -57,12 +59,17 @@ func TestStatusPort(t *testing.T) {
 	}
 	for _, path := range []string{"/stats/prometheus", "/metrics"} {
 		a := w.do(http.MethodGet, status, path)
-		agent, proxy := strings.Index(a.body, "istio_agent_startup_duration_seconds"), strings.Index(a.body, "envoy_server_live")
-		if a.status != http.StatusOK || agent < 0 || proxy < agent || !strings.HasPrefix(a.header.Get("Content-Type"), "text/plain; version=0.0.4") {
+		agent, proxy := strings.Index(a.body, "istio_agent_startup_duration_seconds"),
+			strings.Index(a.body, "envoy_server_live")
+		if a.status != http.StatusOK || agent < 0 || proxy < agent ||
+			!strings.HasPrefix(a.header.Get("Content-Type"), "text/plain; version=0.0.4") {
 			t.Errorf("%s: %+v", path, a)
 		}
-		for _, want := range []string{`istio_agent_cert_expiry_seconds{resource_name="ROOTCA"}`, `istio_agent_cert_expiry_seconds{resource_name="default"}`, "istio_agent_xds_proxy_responses", "istio_agent_go_goroutines",
-			"istio_agent_xds_proxy_requests", `istio_agent_istiod_connection_terminations{type="error"}`, `istio_agent_istiod_connection_terminations{type="cancelled"}`} {
+		for _, want := range []string{`istio_agent_cert_expiry_seconds{resource_name="ROOTCA"}`,
+			`istio_agent_cert_expiry_seconds{resource_name="default"}`, "istio_agent_xds_proxy_responses",
+			"istio_agent_go_goroutines",
+			"istio_agent_xds_proxy_requests", `istio_agent_istiod_connection_terminations{type="error"}`,
+			`istio_agent_istiod_connection_terminations{type="cancelled"}`} {
 			if !strings.Contains(a.body, want) {
 				t.Errorf("%s: no %s", path, want)
 			}
@@ -78,9 +85,13 @@ func TestStatusPort(t *testing.T) {
 	}
 
 	for path, want := range map[string]int{
-		"/app-health/app/livez": http.StatusBadRequest, "/app-lifecycle/app/prestopz": http.StatusBadRequest, "/debug/ndsz": http.StatusNotFound,
-		"/": http.StatusNotFound, "/config_dump": http.StatusNotFound, "/quitquitquit": http.StatusMethodNotAllowed, "/drain": http.StatusMethodNotAllowed,
-		"/debug/pprof/goroutine?debug=1": http.StatusOK, "/debug/pprof/": http.StatusOK, "/app-health": http.StatusBadRequest,
+		"/app-health/app/livez": http.StatusBadRequest, "/app-lifecycle/app/prestopz": http.StatusBadRequest,
+		"/debug/ndsz": http.StatusNotFound,
+		"/":           http.StatusNotFound, "/config_dump": http.StatusNotFound,
+		"/quitquitquit":                  http.StatusMethodNotAllowed,
+		"/drain":                         http.StatusMethodNotAllowed,
+		"/debug/pprof/goroutine?debug=1": http.StatusOK, "/debug/pprof/": http.StatusOK,
+		"/app-health": http.StatusBadRequest,
 	} {
 		if a := w.do(http.MethodGet, status, path); a.status != want {
 			t.Errorf("%s: %d %s, want %d", path, a.status, a.body, want)
@@ -106,7 +117,9 @@ func TestCSRObserverUsesAgentMetricNames(t *testing.T) {
 	if err := r.WriteAgent(&b); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"num_outgoing_requests", "num_failed_outgoing_requests", "num_outgoing_retries", "outgoing_latency"} {
+	for _, want := range []string{
+		"num_outgoing_requests", "num_failed_outgoing_requests", "num_outgoing_retries", "outgoing_latency",
+	} {
 		n := map[string]string{"num_outgoing_requests": "3", "outgoing_latency": "3"}[want]
 		if n == "" {
 			n = "1"
@@ -123,9 +136,12 @@ func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 	h := w.server.statusHandler()
 	for _, remote := range []string{"10.0.0.9:40000", "[fd00::9]:40000", "[::ffff:10.0.0.9]:40000", "nonsense", ""} {
 		for _, r := range []*http.Request{
-			httptest.NewRequest(http.MethodGet, "/debug/pprof/heap", nil), httptest.NewRequest(http.MethodGet, "/debug/pprof/", nil),
-			httptest.NewRequest(http.MethodGet, "//debug/pprof/cmdline", nil), httptest.NewRequest(http.MethodGet, "/debug/ndsz", nil),
-			httptest.NewRequest(http.MethodPost, "/quitquitquit", nil), httptest.NewRequest(http.MethodPost, "/drain", nil),
+			httptest.NewRequest(http.MethodGet, "/debug/pprof/heap", nil),
+			httptest.NewRequest(http.MethodGet, "/debug/pprof/", nil),
+			httptest.NewRequest(http.MethodGet, "//debug/pprof/cmdline", nil),
+			httptest.NewRequest(http.MethodGet, "/debug/ndsz", nil),
+			httptest.NewRequest(http.MethodPost, "/quitquitquit", nil),
+			httptest.NewRequest(http.MethodPost, "/drain", nil),
 		} {
 			r.RemoteAddr, r.Host = remote, "localhost:15020"
 			r.Header.Set("X-Forwarded-For", "127.0.0.1")
@@ -192,12 +208,18 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 			open        bool   // to everybody
 			awaitEffect func() // waits until it has been
 		}{
-			{w.server.AdminAddr(), http.MethodGet, "/config_dump", false, nil}, {w.server.AdminAddr(), http.MethodGet, "/", false, nil},
-			{w.server.AdminAddr(), http.MethodGet, "/ready", false, nil}, {w.server.AdminAddr(), http.MethodPost, "/logging?level=info", false, nil},
-			{w.server.AdminAddr(), http.MethodPost, "/quitquitquit", false, quit}, {w.server.StatusAddr(), http.MethodPost, "/quitquitquit", false, quit},
-			{w.server.StatusAddr(), http.MethodPost, "/drain", false, func() { <-w.drained }}, {w.server.StatusAddr(), http.MethodGet, "/debug/pprof/cmdline", false, nil},
-			{w.server.StatusAddr(), http.MethodGet, "/healthz/ready", true, nil}, {w.server.StatusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
-			{w.server.HealthAddr(), http.MethodGet, "/healthz/ready", true, nil}, {w.server.PrometheusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
+			{w.server.AdminAddr(), http.MethodGet, "/config_dump", false, nil},
+			{w.server.AdminAddr(), http.MethodGet, "/", false, nil},
+			{w.server.AdminAddr(), http.MethodGet, "/ready", false, nil},
+			{w.server.AdminAddr(), http.MethodPost, "/logging?level=info", false, nil},
+			{w.server.AdminAddr(), http.MethodPost, "/quitquitquit", false, quit},
+			{w.server.StatusAddr(), http.MethodPost, "/quitquitquit", false, quit},
+			{w.server.StatusAddr(), http.MethodPost, "/drain", false, func() { <-w.drained }},
+			{w.server.StatusAddr(), http.MethodGet, "/debug/pprof/cmdline", false, nil},
+			{w.server.StatusAddr(), http.MethodGet, "/healthz/ready", true, nil},
+			{w.server.StatusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
+			{w.server.HealthAddr(), http.MethodGet, "/healthz/ready", true, nil},
+			{w.server.PrometheusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
 		} {
 			_, port, _ := net.SplitHostPort(p.addr.String())
 			header := http.Header{"Host": {strings.ReplaceAll(c.host, "PORT", port)}}
@@ -210,7 +232,8 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 			}
 			a := w.doWithHeader(p.method, p.addr, p.path, header)
 			if a.status != want {
-				t.Errorf("%s %s for %s, page of %q: %d %.80s, want %d", p.method, p.path, c.host, c.origin, a.status, a.body, want)
+				t.Errorf("%s %s for %s, page of %q: %d %.80s, want %d", p.method, p.path, c.host, c.origin,
+					a.status, a.body, want)
 			}
 			if a.status == own && p.awaitEffect != nil {
 				p.awaitEffect()
@@ -229,7 +252,8 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 func TestPrometheusPort(t *testing.T) {
 	w := newTestEnv(t)
 	a := w.do(http.MethodGet, w.server.PrometheusAddr(), "/stats/prometheus")
-	if a.status != http.StatusOK || !strings.Contains(a.body, `istio_build{component="proxy",tag="1.31.0"} 1`) || strings.Contains(a.body, "istio_agent_") {
+	if a.status != http.StatusOK || !strings.Contains(a.body, `istio_build{component="proxy",tag="1.31.0"} 1`) ||
+		strings.Contains(a.body, "istio_agent_") {
 		t.Errorf("%+v", a)
 	}
 	for _, path := range []string{"/", "/metrics", "/config_dump", "/stats"} {
@@ -242,7 +266,8 @@ func TestPrometheusPort(t *testing.T) {
 func TestListenAddresses(t *testing.T) {
 	w := newTestEnv(t)
 	src := w.sources()
-	if err := New(src, Options{AdminAddr: "0.0.0.0:0"}).Listen(); err == nil || !strings.Contains(err.Error(), "loopback") {
+	if err := New(src, Options{AdminAddr: "0.0.0.0:0"}).Listen(); err == nil ||
+		!strings.Contains(err.Error(), "loopback") {
 		t.Errorf("the admin port may be bound to all addresses: %v", err)
 	}
 	src = w.sources()

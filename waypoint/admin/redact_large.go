@@ -23,7 +23,8 @@ func redactLarge(a *anypb.Any, sensitive bool) *anypb.Any {
 	from, at := 0, 0 // what comes from there on has not changed
 	err := config.ForEachWireField(a.GetValue(), func(f config.WireField) {
 		whole := f.Raw
-		if one := redactAny(&anypb.Any{TypeUrl: a.GetTypeUrl(), Value: whole}, sensitive).GetValue(); len(one) != len(whole) || &one[0] != &whole[0] {
+		if one := redactAny(&anypb.Any{TypeUrl: a.GetTypeUrl(), Value: whole},
+			sensitive).GetValue(); len(one) != len(whole) || &one[0] != &whole[0] {
 			clean = append(append(clean, a.GetValue()[from:at]...), one...)
 			from = at + len(whole)
 		}

@@ -29,11 +29,13 @@ func inlineDataSource(s string) *corev3.DataSource {
 }
 
 func upstreamTLS() *tlsv3.UpstreamTlsContext {
-	return &tlsv3.UpstreamTlsContext{Sni: "shown", CommonTlsContext: &tlsv3.CommonTlsContext{TlsCertificates: []*tlsv3.TlsCertificate{{
-		CertificateChain: inlineDataSource("chain"), PrivateKey: inlineDataSource("hidden key"), Password: &corev3.DataSource{
-			Specifier: &corev3.DataSource_InlineBytes{InlineBytes: []byte("hidden password")},
-		},
-	}}}}
+	return &tlsv3.UpstreamTlsContext{Sni: "shown",
+		CommonTlsContext: &tlsv3.CommonTlsContext{TlsCertificates: []*tlsv3.TlsCertificate{{
+			CertificateChain: inlineDataSource("chain"), PrivateKey: inlineDataSource("hidden key"),
+			Password: &corev3.DataSource{
+				Specifier: &corev3.DataSource_InlineBytes{InlineBytes: []byte("hidden password")},
+			},
+		}}}}
 }
 
 func clusterWithSocket(a *anypb.Any) *clusterv3.Cluster {
@@ -53,8 +55,10 @@ func TestRedactNestedSecrets(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, socket := range map[string]*anypb.Any{
-		"message":      mustAny(t, upstreamTLS()),
-		"typed struct": mustAny(t, &udpav1.TypedStruct{TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: st}),
+		"message": mustAny(t, upstreamTLS()),
+		"typed struct": mustAny(t, &udpav1.TypedStruct{
+			TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: st,
+		}),
 	} {
 		original := mustAny(t, clusterWithSocket(socket))
 		before := proto.Clone(original)
@@ -87,12 +91,15 @@ func TestRedactKeepsBytes(t *testing.T) {
 
 // A known type with bytes that are none of it costs the extensions of that resource, not the dump.
 func TestDumpToleratesMalformedExtension(t *testing.T) {
-	broken := mustAny(t, clusterWithSocket(&anypb.Any{TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: []byte{0xff}}))
+	broken := mustAny(t, clusterWithSocket(&anypb.Any{
+		TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: []byte{0xff},
+	}))
 	js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(broken)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := string(js); !strings.Contains(got, `"undecoded_sha256"`) || !strings.Contains(strings.ReplaceAll(got, " ", ""), `"name":"c"`) {
+	if got := string(js); !strings.Contains(got, `"undecoded_sha256"`) ||
+		!strings.Contains(strings.ReplaceAll(got, " ", ""), `"name":"c"`) {
 		t.Error(got)
 	}
 	nameless := mustAny(t, clusterWithSocket(&anypb.Any{Value: []byte("x")}))

@@ -19,7 +19,9 @@ const jsonIndent = " "
 // broken extension must not cost the dump.
 func marshalProtoJSON(m proto.Message) (b []byte, err error) {
 	for _, depth := range decodeLevels {
-		b, err = protojson.MarshalOptions{UseProtoNames: true, AllowPartial: true, Resolver: fallbackResolver{protoregistry.GlobalTypes, depth}}.Marshal(m)
+		b, err = protojson.MarshalOptions{
+			UseProtoNames: true, AllowPartial: true, Resolver: fallbackResolver{protoregistry.GlobalTypes, depth},
+		}.Marshal(m)
 		if err == nil {
 			break
 		}
@@ -41,7 +43,9 @@ func staticHandler(status int, contentType, text string) http.HandlerFunc {
 
 // writeJSON answers with a message, fields with default values included, since scripts read them ("state": "LIVE").
 func writeProtoJSON(w http.ResponseWriter, m proto.Message) {
-	b, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true, Resolver: fallbackResolver{Types: protoregistry.GlobalTypes}}.Marshal(m)
+	b, err := protojson.MarshalOptions{
+		UseProtoNames: true, EmitDefaultValues: true, Resolver: fallbackResolver{Types: protoregistry.GlobalTypes},
+	}.Marshal(m)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return

@@ -29,9 +29,13 @@ func TestEverySensitiveFieldIsRedacted(t *testing.T) {
 			m := mt.New()
 			fillWithSecret(m, fd, 4)
 			for form, a := range map[string]*anypb.Any{
-				"message":  mustAny(t, m.Interface()),
-				"JSON":     mustAny(t, &udpav1.TypedStruct{TypeUrl: typeURLPrefix + string(mt.Descriptor().FullName()), Value: asStruct(t, m.Interface())}),
-				"new JSON": mustAny(t, &xdsv3.TypedStruct{TypeUrl: typeURLPrefix + string(mt.Descriptor().FullName()), Value: asStruct(t, m.Interface())}),
+				"message": mustAny(t, m.Interface()),
+				"JSON": mustAny(t, &udpav1.TypedStruct{
+					TypeUrl: typeURLPrefix + string(mt.Descriptor().FullName()), Value: asStruct(t, m.Interface()),
+				}),
+				"new JSON": mustAny(t, &xdsv3.TypedStruct{
+					TypeUrl: typeURLPrefix + string(mt.Descriptor().FullName()), Value: asStruct(t, m.Interface()),
+				}),
 			} {
 				if !bytes.Contains(a.GetValue(), hidden) && !bytes.Contains(a.GetValue(), []byte("aGlkZGVu")) {
 					t.Fatalf("%s has no secret to hide", fd.FullName())

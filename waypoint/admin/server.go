@@ -56,11 +56,16 @@ func (s *Server) ports() []*portServer {
 
 // New makes a Server and registers its figures in the proxy's registry. Nothing is bound yet.
 func New(src Sources, o Options) *Server {
-	s := &Server{sources: src, log: cmp.Or(o.Logger, slog.Default()), loggers: newLoggerLevels(src.LogLevel), optionalStats: newStatsMatcher(src.StatsInclusion)}
+	s := &Server{
+		sources: src, log: cmp.Or(o.Logger, slog.Default()), loggers: newLoggerLevels(src.LogLevel),
+		optionalStats: newStatsMatcher(src.StatsInclusion),
+	}
 	s.admin = portServer{name: "admin", address: o.AdminAddr, server: newHTTPServer(s.adminHandler(), s.log)}
 	s.status = portServer{name: "status", address: o.StatusAddr, server: newHTTPServer(s.statusHandler(), s.log)}
 	s.health = portServer{name: "health", address: o.HealthAddr, server: newHTTPServer(s.healthHandler(), s.log)}
-	s.prometheus = portServer{name: "prometheus", address: o.PrometheusAddr, server: newHTTPServer(s.prometheusHandler(), s.log)}
+	s.prometheus = portServer{
+		name: "prometheus", address: o.PrometheusAddr, server: newHTTPServer(s.prometheusHandler(), s.log),
+	}
 	s.registerStats()
 	s.registerOptionalStats()
 	src.Registry().Agent.MustRegister(promfunc.NewCollector("", s.agentMetrics()))
@@ -79,7 +84,8 @@ func (s *Server) Listen() (err error) {
 		}
 		if p == &s.admin && !p.addr().(*net.TCPAddr).IP.IsLoopback() {
 			s.Close()
-			return fmt.Errorf("admin: address %s must be a loopback address, because the admin port has no authentication", p.address)
+			return fmt.Errorf(
+				"admin: address %s must be a loopback address, because the admin port has no authentication", p.address)
 		}
 	}
 	return nil

@@ -20,9 +20,11 @@ func (s *Server) serveServerInfo(w http.ResponseWriter, _ *http.Request) {
 		HotRestartVersion: hotRestartVersion, Node: s.sources.Node(),
 		CommandLineOptions: &adminv3.CommandLineOptions{
 			Concurrency: uint32(runtime.GOMAXPROCS(0)), //nolint:gosec // a number of threads
-			LogLevel:    s.loggers.levelName(mainLogger), ServiceCluster: s.sources.Node().GetCluster(), ServiceNode: s.sources.Node().GetId(),
-			ServiceZone: s.sources.Node().GetLocality().GetZone(), DisableHotRestart: true, DrainStrategy: adminv3.CommandLineOptions_Immediate,
-			Mode: adminv3.CommandLineOptions_Serve,
+			LogLevel:    s.loggers.levelName(mainLogger), ServiceCluster: s.sources.Node().GetCluster(),
+			ServiceNode: s.sources.Node().GetId(),
+			ServiceZone: s.sources.Node().GetLocality().GetZone(), DisableHotRestart: true,
+			DrainStrategy: adminv3.CommandLineOptions_Immediate,
+			Mode:          adminv3.CommandLineOptions_Serve,
 		},
 	})
 }
@@ -30,7 +32,8 @@ func (s *Server) serveServerInfo(w http.ResponseWriter, _ *http.Request) {
 // version has Envoy's five parts: revision, version, state of the source tree, kind of build, TLS library.
 func (s *Server) versionString() string {
 	tree := "Clean"
-	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "vcs.modified", Value: "true"}) {
+	if info, ok := debug.ReadBuildInfo(); ok &&
+		slices.Contains(info.Settings, debug.BuildSetting{Key: "vcs.modified", Value: "true"}) {
 		tree = "Modified"
 	}
 	return cmp.Or(s.sources.Revision, "0") + "/" + s.sources.Version + "/" + tree + "/RELEASE/" + runtime.Version()

@@ -88,7 +88,8 @@ func (v *serviceStatus) addEndpoints(c *cluster.Cluster, details bool) {
 			e := h.Endpoint()
 			v.EndpointDetails = append(v.EndpointDetails, serviceEndpoint{
 				Cluster: c.Name, Address: e.DisplayName, Workload: workloadName(e.Workload), Health: health,
-				Active: clampToUint64(h.Active()), Requests: h.Stats.RequestsTotal.Load(), Errors: h.Stats.RequestsError.Load(),
+				Active: clampToUint64(h.Active()), Requests: h.Stats.RequestsTotal.Load(),
+				Errors: h.Stats.RequestsError.Load(),
 			})
 		}
 	}

@@ -22,7 +22,9 @@ func (s *Server) registerStats() {
 		counter("update_success", func(t xdsclient.TypeStats) uint64 { return t.Accepted })
 		counter("update_rejected", func(t xdsclient.TypeStats) uint64 { return t.Rejected })
 		counter("update_attempt", func(t xdsclient.TypeStats) uint64 { return t.Attempts })
-		stats.GaugeFunc(func() uint64 { return clampToUint64(s.sources.XDS().Stats(typeURL).LastUpdate.UnixMilli()) }, prefix+"update_time") // 0 before the first
+		stats.GaugeFunc(func() uint64 {
+			return clampToUint64(s.sources.XDS().Stats(typeURL).LastUpdate.UnixMilli())
+		}, prefix+"update_time") // 0 before the first
 	}
 	xds("cluster_manager.cds.", xdsclient.TypeCluster)
 	xds("listener_manager.lds.", xdsclient.TypeListener)
@@ -38,7 +40,9 @@ func (s *Server) registerStats() {
 		}
 		return n
 	})
-	gauge("listener_manager.total_listeners_active", func() uint64 { return uint64(len(s.sources.CompiledConfig().Listeners)) })
+	gauge("listener_manager.total_listeners_active", func() uint64 {
+		return uint64(len(s.sources.CompiledConfig().Listeners))
+	})
 	gauge("listener_manager.workers_started", func() uint64 {
 		_ = s.checkReady() // a state that nobody asked about yet
 		return boolToUint64(s.startupDuration.Load() != nil)
@@ -54,9 +58,13 @@ func (s *Server) registerStats() {
 	gauge("server.days_until_first_cert_expiring", s.daysToExpiry)
 
 	// The control plane dashboard counts proxies by their connection to istiod.
-	stats.GaugeFunc(func() uint64 { return boolToUint64(s.sources.XDS().Status().Connected) }, "cluster.{cluster_name}.upstream_cx_active", "xds-grpc")
+	stats.GaugeFunc(func() uint64 {
+		return boolToUint64(s.sources.XDS().Status().Connected)
+	}, "cluster.{cluster_name}.upstream_cx_active", "xds-grpc")
 	xdsCluster := func(name string, f func(xdsclient.Status) uint64) {
-		stats.CounterFunc(func() uint64 { return f(s.sources.XDS().Status()) }, "cluster.{cluster_name}."+name, "xds-grpc")
+		stats.CounterFunc(func() uint64 {
+			return f(s.sources.XDS().Status())
+		}, "cluster.{cluster_name}."+name, "xds-grpc")
 	}
 	xdsCluster("upstream_cx_total", func(st xdsclient.Status) uint64 { return st.Streams })
 	xdsCluster("upstream_cx_connect_fail", func(st xdsclient.Status) uint64 { return st.Failures })

@@ -20,14 +20,20 @@ type statsPattern struct {
 
 func newStatsMatcher(requested bootstrap.StatsInclusion) (list statsMatcher) {
 	for _, p := range requested.Prefixes {
-		list = append(list, statsPattern{"statsInclusionPrefixes", p, func(name string) bool { return strings.HasPrefix(name, p) }})
+		list = append(list, statsPattern{
+			"statsInclusionPrefixes", p, func(name string) bool { return strings.HasPrefix(name, p) },
+		})
 	}
 	for _, p := range requested.Suffixes {
-		list = append(list, statsPattern{"statsInclusionSuffixes", p, func(name string) bool { return strings.HasSuffix(name, p) }})
+		list = append(list, statsPattern{
+			"statsInclusionSuffixes", p, func(name string) bool { return strings.HasSuffix(name, p) },
+		})
 	}
 	for _, p := range requested.Regexps {
 		re, err := regexp.Compile(`^(?:` + p + `)$`) // of the whole name, as Envoy
-		list = append(list, statsPattern{"statsInclusionRegexps", p, func(name string) bool { return err == nil && re.MatchString(name) }})
+		list = append(list, statsPattern{
+			"statsInclusionRegexps", p, func(name string) bool { return err == nil && re.MatchString(name) },
+		})
 	}
 	return list
 }
@@ -38,7 +44,9 @@ func (list statsMatcher) matches(name string) bool {
 
 // without reports the patterns that no statistic here has a name for: those of stats, and those of candidates, which would be shown if
 // they were asked for.
-func (list statsMatcher) reportUnmatched(stats *metrics.Stats, candidates metrics.Source) (out []bootstrap.SettingReport) {
+func (list statsMatcher) reportUnmatched(
+	stats *metrics.Stats, candidates metrics.Source,
+) (out []bootstrap.SettingReport) {
 	if len(list) == 0 {
 		return nil
 	}
@@ -55,8 +63,9 @@ func (list statsMatcher) reportUnmatched(stats *metrics.Stats, candidates metric
 	for i := range list {
 		if !matched[i] {
 			out = append(out, bootstrap.SettingReport{
-				Setting: "annotation sidecar.istio.io/" + list[i].setting + " or ProxyConfig.proxyStatsMatcher", Value: list[i].text,
-				Reason: "matches no statistic that gowaypoint exports with the active configuration",
+				Setting: "annotation sidecar.istio.io/" + list[i].setting + " or ProxyConfig.proxyStatsMatcher",
+				Value:   list[i].text,
+				Reason:  "matches no statistic that gowaypoint exports with the active configuration",
 			})
 		}
 	}

@@ -13,22 +13,30 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 	w := newTestEnv(t)
 	const name = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
 	st := &w.clusters.Get(name).Stats
-	for i, c := range []*atomic.Uint64{&st.Overflows, &st.SessionOverflows, &st.RetriesTotal, &st.RetryOverflows, &st.Timeouts} {
+	for i, c := range []*atomic.Uint64{
+		&st.Overflows, &st.SessionOverflows, &st.RetriesTotal, &st.RetryOverflows, &st.Timeouts,
+	} {
 		c.Store(uint64(i + 1))
 	}
 	st.RequestsActive.Store(3)
 	src := w.sources()
 	src.StatsInclusion = bootstrap.StatsInclusion{
-		Prefixes: []string{"cluster.inbound-vip|5000|http|helloworld.default.svc.cluster.local;.upstream_rq_pending", "cluster.inbound-vip|5000|http|helloworld.default.svc.cluster.local;.circuit_breakers"},
-		Suffixes: []string{"upstream_rq_timeout"}, Regexps: []string{".*outlier_detection.*", ".*upstream_rq_retry.*", ".*upstream_cx_.*"},
+		Prefixes: []string{
+			"cluster.inbound-vip|5000|http|helloworld.default.svc.cluster.local;.upstream_rq_pending",
+			"cluster.inbound-vip|5000|http|helloworld.default.svc.cluster.local;.circuit_breakers",
+		},
+		Suffixes: []string{"upstream_rq_timeout"},
+		Regexps:  []string{".*outlier_detection.*", ".*upstream_rq_retry.*", ".*upstream_cx_.*"},
 	}
 	s := New(src, Options{})
 	var text strings.Builder
 	if err := s.sources.Registry().Stats.WriteText(&text, nil); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"upstream_rq_pending_overflow: 1", "upstream_cx_overflow: 2", "upstream_rq_retry: 3", "upstream_rq_retry_overflow: 4", "upstream_rq_timeout: 5",
-		"circuit_breakers.default.rq_open: 0", "circuit_breakers.default.remaining_rq: 4294967292", "circuit_breakers.default.rq_retry_open: 0"} {
+	for _, want := range []string{"upstream_rq_pending_overflow: 1", "upstream_cx_overflow: 2", "upstream_rq_retry: 3",
+		"upstream_rq_retry_overflow: 4", "upstream_rq_timeout: 5",
+		"circuit_breakers.default.rq_open: 0", "circuit_breakers.default.remaining_rq: 4294967292",
+		"circuit_breakers.default.rq_retry_open: 0"} {
 		if !strings.Contains(text.String(), "cluster."+name+"."+want+"\n") {
 			t.Errorf("no %s in\n%s", want, text.String())
 		}
@@ -43,7 +51,8 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 // Statistics of clusters and of the HBONE port are shown if they are asked for; what is asked for and not to be had is named.
 func TestStatsInclusionPatterns(t *testing.T) {
 	w := newTestEnv(t)
-	if got := w.get("/stats"); strings.Contains(got, "upstream_rq_total") || strings.Contains(got, "downstream_cx_active") {
+	if got := w.get("/stats"); strings.Contains(got, "upstream_rq_total") ||
+		strings.Contains(got, "downstream_cx_active") {
 		t.Errorf("not asked for:\n%s", got)
 	}
 	src := w.sources()
@@ -69,7 +78,8 @@ func TestStatsInclusionPatterns(t *testing.T) {
 		}
 	}
 	for _, want := range []string{
-		"# TYPE envoy_cluster_upstream_rq_total counter\nenvoy_cluster_upstream_rq_total{cluster_name=\"" + cluster + "\"} 0\n",
+		"# TYPE envoy_cluster_upstream_rq_total counter\nenvoy_cluster_upstream_rq_total{cluster_name=\"" +
+			cluster + "\"} 0\n",
 		"envoy_listener_downstream_cx_active{listener_address=\"0.0.0.0_15008\"} 3\n",
 	} {
 		if !strings.Contains(prom.String(), want) {

@@ -13,8 +13,9 @@ func (s *Server) statusHandler() http.Handler {
 		readyPath:           http.HandlerFunc(s.serveReadiness),
 		"/stats/prometheus": merged,
 		"/metrics":          merged,
-		"/quitquitquit":     localOnly(postOnly(s.quitHandler("handling /quitquitquit, notifying pilot-agent to exit"))),
-		"/drain":            localOnly(postOnly(http.HandlerFunc(s.serveAgentDrain))),
+		"/quitquitquit": localOnly(
+			postOnly(s.quitHandler("handling /quitquitquit, notifying pilot-agent to exit"))),
+		"/drain": localOnly(postOnly(http.HandlerFunc(s.serveAgentDrain))),
 		// DNS of the agent, which a waypoint does not run.
 		"/debug/ndsz": localOnly(staticHandler(http.StatusNotFound, contentTypeJSON, "{}")),
 	}

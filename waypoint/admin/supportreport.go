@@ -37,8 +37,11 @@ type supportReport struct {
 func (s *Server) buildSupportReport() *supportReport {
 	rep := s.sources.Report()
 	c := &supportReport{ // none is [] in JSON
-		Counts: map[string]int{}, Fields: append([]config.UnsupportedField{}, rep.UnsupportedFields...), LastGood: []config.FailedPart{}, FailedParts: []config.FailedPart{},
-		Notes: append([]config.Note{}, rep.Notes...), Settings: slices.Concat([]bootstrap.SettingReport{}, s.sources.IgnoredSettings, s.optionalStats.reportUnmatched(s.sources.Registry().Stats, s.collectOptionalStats)),
+		Counts: map[string]int{}, Fields: append([]config.UnsupportedField{}, rep.UnsupportedFields...),
+		LastGood: []config.FailedPart{}, FailedParts: []config.FailedPart{},
+		Notes: append([]config.Note{}, rep.Notes...), Settings: slices.Concat([]bootstrap.SettingReport{},
+			s.sources.IgnoredSettings,
+			s.optionalStats.reportUnmatched(s.sources.Registry().Stats, s.collectOptionalStats)),
 	}
 	for class, n := range rep.Counts {
 		c.Counts[xdsfields.SupportClass(class).String()] = n //nolint:gosec // an index of a short array

@@ -86,7 +86,8 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 		w.loadSample("testdata/" + f + ".json")
 	}
 	for _, m := range w.sent[xdsclient.TypeCluster] { // istiod answers for each name that it is asked for
-		if name := m.(*clusterv3.Cluster).GetEdsClusterConfig().GetServiceName(); name != "" && w.sent[xdsclient.TypeEndpoint][name] == nil {
+		if name := m.(*clusterv3.Cluster).GetEdsClusterConfig().GetServiceName(); name != "" &&
+			w.sent[xdsclient.TypeEndpoint][name] == nil {
 			w.addResource(&endpointv3.ClusterLoadAssignment{ClusterName: name})
 		}
 	}
@@ -137,11 +138,15 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 
 func (w *testEnv) sources() Sources {
 	return Sources{
-		Proxy:   &fakeProxy{testEnv: w, started: time.Now(), registry: metrics.NewRegistry(metrics.MeshOptions{Version: "1.31.0"}, nil)},
+		Proxy: &fakeProxy{
+			testEnv: w, started: time.Now(), registry: metrics.NewRegistry(metrics.MeshOptions{Version: "1.31.0"}, nil),
+		},
 		Version: "1.2.3", Revision: "0123456789abcdef",
-		IgnoredSettings: []bootstrap.SettingReport{{Setting: "env FOO", Value: "bar", Reason: "has no effect here", Warn: true}},
-		Quit:            func() { w.quit <- struct{}{} },
-		LogLevel:        &slog.LevelVar{},
+		IgnoredSettings: []bootstrap.SettingReport{
+			{Setting: "env FOO", Value: "bar", Reason: "has no effect here", Warn: true},
+		},
+		Quit:     func() { w.quit <- struct{}{} },
+		LogLevel: &slog.LevelVar{},
 	}
 }
 
@@ -170,14 +175,18 @@ func (p *fakeProxy) ReopenLogs() error            { return <-p.reopenResult }
 
 func (p *fakeProxy) CompiledConfig() *compiled.Config {
 	return &compiled.Config{Listeners: []*compiled.Listener{{
-		Name: "connect_terminate", Addresses: []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:15008"), netip.MustParseAddrPort("[::]:15008")},
+		Name: "connect_terminate", Addresses: []netip.AddrPort{
+			netip.MustParseAddrPort("0.0.0.0:15008"), netip.MustParseAddrPort("[::]:15008"),
+		},
 	}}}
 }
 
 func (p *fakeProxy) Problems() *problems.List {
 	return problems.New(nil, nil, func() (list []problems.Problem) {
 		for _, b := range p.Report().Unapplied {
-			one := problems.Problem{Kind: problems.ConfigFailsClosed, Reason: b.Reason, Affects: b.Resource, Serves: problems.ServesNone}
+			one := problems.Problem{
+				Kind: problems.ConfigFailsClosed, Reason: b.Reason, Affects: b.Resource, Serves: problems.ServesNone,
+			}
 			if b.UsesLastGood {
 				one.Kind, one.Serves = problems.ConfigStale, problems.ServesLastGood
 			}
@@ -276,7 +285,8 @@ func (w *testEnv) fillSecrets() {
 	template.URIs = []*url.URL{{Scheme: "spiffe", Host: "cluster.local", Path: "/ns/ns/sa/w"}}
 	template.KeyUsage |= x509.KeyUsageDigitalSignature
 	c := testpki.SelfSigned(template)
-	if err := errors.Join(w.secrets.SetWorkloadCertificate(c.PEM(), c.KeyPEM()), w.secrets.SetAnchors(c.PEM())); err != nil {
+	if err := errors.Join(w.secrets.SetWorkloadCertificate(c.PEM(), c.KeyPEM()),
+		w.secrets.SetAnchors(c.PEM())); err != nil {
 		w.t.Fatal(err)
 	}
 	w.secrets.Require("kubernetes://never")

@@ -57,7 +57,10 @@ type PolicyDecisionCount struct {
 
 // topPage answers /top, and so keeps the counting of routes on for another half minute.
 func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
-	t := TopSnapshot{Node: s.sources.Node().GetId(), Policies: []PolicyDecisionCount{}, Failures: s.sources.Failures().All(), Causes: map[failures.Cause]string{}, State: s.state().String(), Problems: s.sources.Problems().Current()}
+	t := TopSnapshot{
+		Node: s.sources.Node().GetId(), Policies: []PolicyDecisionCount{}, Failures: s.sources.Failures().All(),
+		Causes: map[failures.Cause]string{}, State: s.state().String(), Problems: s.sources.Problems().Current(),
+	}
 	for i := range t.Failures {
 		t.Causes[t.Failures[i].Cause] = t.Failures[i].Cause.Title()
 	}
@@ -70,7 +73,8 @@ func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
 		t.ControlPlane.Error = now.LastError
 	}
 	t.Routes, t.Since = s.sources.Registry().Routes.Snapshot()
-	t.Callers, t.ApplicationResponses = s.sources.Registry().Routes.Callers(), s.sources.Failures().ApplicationResponses()
+	t.Callers, t.ApplicationResponses = s.sources.Registry().Routes.Callers(),
+		s.sources.Failures().ApplicationResponses()
 	if t.Routes == nil {
 		t.Routes = []metrics.RouteCounts{}
 	}

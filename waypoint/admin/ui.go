@@ -25,7 +25,8 @@ var uiAssetNames = []string{
 }
 
 // policy lets the page load nothing but its own parts, so that a text that got into it as HTML could do nothing either.
-const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; " +
+	"img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
 func (s *Server) serveHelp(w http.ResponseWriter, _ *http.Request) {
 	writeResponse(w, http.StatusOK, contentTypeText, "admin commands are:\n"+s.helpText())
@@ -59,7 +60,8 @@ func writeIndex(w http.ResponseWriter, name, state string, endpoints []adminEndp
 		if p.mutates {
 			link = `<code>curl -X POST localhost:15000` + path + `</code>`
 		}
-		pages.WriteString(`<tr><td class="text">` + link + `</td><td class="text">` + html.EscapeString(p.help) + "</td></tr>\n")
+		pages.WriteString(`<tr><td class="text">` + link + `</td><td class="text">` +
+			html.EscapeString(p.help) + "</td></tr>\n")
 	}
 	w.Header().Set("Content-Security-Policy", contentSecurityPolicy)
 	filled := strings.NewReplacer("{name}", html.EscapeString(name), "{state}", html.EscapeString(state),
@@ -69,7 +71,9 @@ func writeIndex(w http.ResponseWriter, name, state string, endpoints []adminEndp
 
 // asset answers with a file of the page.
 func assetHandler(name string) http.Handler {
-	kind := map[string]string{".js": "text/javascript; charset=UTF-8", ".css": "text/css; charset=UTF-8"}[path.Ext(name)]
+	kind := map[string]string{
+		".js": "text/javascript; charset=UTF-8", ".css": "text/css; charset=UTF-8",
+	}[path.Ext(name)]
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", kind)
 		http.ServeFileFS(w, r, uiAssets, "page/"+name)

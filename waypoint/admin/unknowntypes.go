@@ -61,7 +61,9 @@ var undecodedType = sync.OnceValue(func() protoreflect.MessageType {
 	return undecodedMessageType{dynamicpb.NewMessageType(file.Messages().Get(0))}
 })
 
-func undecodedField(name string, number int32, kind descriptorpb.FieldDescriptorProto_Type) *descriptorpb.FieldDescriptorProto {
+func undecodedField(
+	name string, number int32, kind descriptorpb.FieldDescriptorProto_Type,
+) *descriptorpb.FieldDescriptorProto {
 	return &descriptorpb.FieldDescriptorProto{
 		Name: proto.String(name), Number: proto.Int32(number), Type: kind.Enum(),
 		Label: descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum(),
@@ -85,7 +87,8 @@ func (u undecodedMessage) ProtoMethods() *protoiface.Methods {
 func (u undecodedMessage) describe(in protoiface.UnmarshalInput) (protoiface.UnmarshalOutput, error) {
 	fields := u.Descriptor().Fields()
 	sum := sha256.Sum256(in.Buf)
-	u.Set(fields.ByNumber(1), protoreflect.ValueOfUint32(uint32(len(in.Buf)))) //nolint:gosec // a gRPC message has less than 4 GiB
+	u.Set(fields.ByNumber(1),
+		protoreflect.ValueOfUint32(uint32(len(in.Buf)))) //nolint:gosec // a gRPC message has less than 4 GiB
 	u.Set(fields.ByNumber(2), protoreflect.ValueOfString(hex.EncodeToString(sum[:])))
 	return protoiface.UnmarshalOutput{Flags: protoiface.UnmarshalInitialized}, nil
 }

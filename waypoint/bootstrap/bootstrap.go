@@ -168,7 +168,8 @@ func Load(o Options) (*Bootstrap, error) {
 	b.MaxConnections = readMaxConnections(b.ProxyConfig, env)
 	b.FileDebounce = env.getDuration("FILE_DEBOUNCE_DURATION", 100*time.Millisecond)
 	if !env.getBool("HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", true) {
-		rep.add(true, "env HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", "false", "URL fragments are always stripped, so that policies and the backend see the same path")
+		rep.add(true, "env HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", "false",
+			"URL fragments are always stripped, so that policies and the backend see the same path")
 	}
 	if err := b.buildIdentity(env); err != nil {
 		return nil, err
@@ -202,7 +203,9 @@ func (b *Bootstrap) readPodInfo(env envReader) error {
 		return err
 	}
 	if _, ok := b.Annotations["sidecar.istio.io/bootstrapOverride"]; ok {
-		env.reports.add(true, "annotation sidecar.istio.io/bootstrapOverride", b.Annotations["sidecar.istio.io/bootstrapOverride"], "gowaypoint does not use an Envoy bootstrap configuration")
+		env.reports.add(true, "annotation sidecar.istio.io/bootstrapOverride",
+			b.Annotations["sidecar.istio.io/bootstrapOverride"],
+			"gowaypoint does not use an Envoy bootstrap configuration")
 	}
 	return nil
 }
@@ -244,7 +247,8 @@ func (b *Bootstrap) buildProxyConfig(env envReader) error {
 		}
 		pc.StatusPort = int32(port) //nolint:gosec // parsed as 16 bits
 	}
-	if c, ok := pc.GetClusterName().(*meshv1.ProxyConfig_ServiceCluster); ok && (c.ServiceCluster == "" || c.ServiceCluster == defaultServiceCluster) {
+	if c, ok := pc.GetClusterName().(*meshv1.ProxyConfig_ServiceCluster); ok &&
+		(c.ServiceCluster == "" || c.ServiceCluster == defaultServiceCluster) {
 		pc.ClusterName = &meshv1.ProxyConfig_ServiceCluster{ServiceCluster: b.Flags.ServiceCluster}
 	}
 	switch limit := env.getInt("ISTIO_CPU_LIMIT", 0); {
@@ -260,7 +264,9 @@ func validateProxyConfig(pc *meshv1.ProxyConfig) error {
 	if _, _, err := net.SplitHostPort(pc.GetDiscoveryAddress()); err != nil {
 		return fmt.Errorf("invalid discoveryAddress %q: must be istiod's host:port: %w", pc.GetDiscoveryAddress(), err)
 	}
-	for name, port := range map[string]int32{"proxyAdminPort": pc.GetProxyAdminPort(), "statusPort": pc.GetStatusPort()} {
+	for name, port := range map[string]int32{
+		"proxyAdminPort": pc.GetProxyAdminPort(), "statusPort": pc.GetStatusPort(),
+	} {
 		if port < 1 || port > 65535 {
 			return fmt.Errorf("invalid ProxyConfig.%s %d: must be a port number", name, port)
 		}
@@ -303,7 +309,8 @@ func instanceIPs(first string, interfaces func() ([]net.Addr, error)) ([]netip.A
 		}
 	}
 	if len(out) == 0 {
-		return nil, errors.New("INSTANCE_IP is not set and no network interface has an address; istiod needs the IP to identify this pod")
+		return nil, errors.New(
+			"INSTANCE_IP is not set and no network interface has an address; istiod needs the IP to identify this pod")
 	}
 	return out, nil
 }

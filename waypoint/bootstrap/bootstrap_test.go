@@ -111,17 +111,24 @@ func renderBootstrap(t *testing.T, o Options) string {
 	}
 	fmt.Fprintf(&out, "-- node --\n%s\n-- settings --\n", pretty.String())
 	id := b.Identity
-	fmt.Fprintf(&out, "discovery %s as %s plaintext=%v cluster=%s headers=%v keepalive=%v/%v root=%q\n", b.Discovery.Address, b.Discovery.ServerName,
-		b.Discovery.Plaintext, b.Discovery.ClusterID, b.Discovery.Headers, b.Discovery.KeepaliveInterval, b.Discovery.KeepaliveTimeout, b.Discovery.RootCA)
+	fmt.Fprintf(&out, "discovery %s as %s plaintext=%v cluster=%s headers=%v keepalive=%v/%v root=%q\n",
+		b.Discovery.Address, b.Discovery.ServerName,
+		b.Discovery.Plaintext, b.Discovery.ClusterID, b.Discovery.Headers, b.Discovery.KeepaliveInterval,
+		b.Discovery.KeepaliveTimeout, b.Discovery.RootCA)
 	fmt.Fprintf(&out, "token %s\n", b.Discovery.TokenFile)
-	fmt.Fprintf(&out, "ca %s as %s headers=%v identity=%s/%s/%s key=%+v ttl=%v grace=%g±%g mounted=%v output=%q\n", id.CSR.Address, id.CSR.ServerName,
-		id.CSR.Headers, id.CSR.TrustDomain, id.CSR.Namespace, id.CSR.ServiceAccount, id.CSR.Key, id.CSR.TTL, id.CSR.GraceRatio, id.CSR.GraceJitter, id.FileMounted, id.OutputDir)
-	fmt.Fprintf(&out, "ports %+v\ndrain %+v\nconcurrency %d compliance %q extraAnchors %d\n", b.Ports, b.Drain, b.Concurrency, b.CompliancePolicy, len(b.ExtraTrustAnchors))
+	fmt.Fprintf(&out, "ca %s as %s headers=%v identity=%s/%s/%s key=%+v ttl=%v grace=%g±%g mounted=%v output=%q\n",
+		id.CSR.Address, id.CSR.ServerName,
+		id.CSR.Headers, id.CSR.TrustDomain, id.CSR.Namespace, id.CSR.ServiceAccount, id.CSR.Key, id.CSR.TTL,
+		id.CSR.GraceRatio, id.CSR.GraceJitter, id.FileMounted, id.OutputDir)
+	fmt.Fprintf(&out, "ports %+v\ndrain %+v\nconcurrency %d compliance %q extraAnchors %d\n", b.Ports, b.Drain,
+		b.Concurrency, b.CompliancePolicy, len(b.ExtraTrustAnchors))
 	fmt.Fprintf(&out, "stats %+v\n", b.Stats)
-	fmt.Fprintf(&out, "log %q components %q agent %q json=%v\n", b.Flags.ProxyLogLevel, b.Flags.ProxyComponentLogLevel, b.Flags.LogOutputLevel, b.Flags.LogAsJSON)
+	fmt.Fprintf(&out, "log %q components %q agent %q json=%v\n", b.Flags.ProxyLogLevel, b.Flags.ProxyComponentLogLevel,
+		b.Flags.LogOutputLevel, b.Flags.LogAsJSON)
 	out.WriteString("-- reports --\n")
 	for _, r := range b.Reports {
-		fmt.Fprintf(&out, "%s: %s=%s: %s\n", map[bool]string{false: "info", true: "warning"}[r.Warn], r.Setting, r.Value, r.Reason)
+		fmt.Fprintf(&out, "%s: %s=%s: %s\n", map[bool]string{false: "info", true: "warning"}[r.Warn], r.Setting,
+			r.Value, r.Reason)
 	}
 	return out.String()
 }
@@ -164,9 +171,18 @@ func TestParseFlags(t *testing.T) {
 		rep  int
 		err  string
 	}{
-		{args: "proxy|waypoint|--proxyComponentLogLevel||--log_as_json", want: func(f Flags) bool { return f.ProxyComponentLogLevel == "" && f.LogAsJSON && f.Role == "waypoint" }},
-		{args: "waypoint|--domain=a.svc|--concurrency|3", want: func(f Flags) bool { return f.Domain == "a.svc" && f.Concurrency == 3 }},
-		{args: "proxy|--unknown|value|waypoint|--other=1", want: func(f Flags) bool { return f.Role == "waypoint" }, rep: 2},
+		{
+			args: "proxy|waypoint|--proxyComponentLogLevel||--log_as_json",
+			want: func(f Flags) bool { return f.ProxyComponentLogLevel == "" && f.LogAsJSON && f.Role == "waypoint" },
+		},
+		{
+			args: "waypoint|--domain=a.svc|--concurrency|3",
+			want: func(f Flags) bool { return f.Domain == "a.svc" && f.Concurrency == 3 },
+		},
+		{
+			args: "proxy|--unknown|value|waypoint|--other=1",
+			want: func(f Flags) bool { return f.Role == "waypoint" }, rep: 2,
+		},
 		{args: "proxy|sidecar", err: `role "sidecar" is not supported`},
 		{args: "proxy", err: `role "" is not supported`},
 		{args: "waypoint|extra", err: "unexpected argument"},
@@ -203,21 +219,35 @@ func TestGowaypointSettings(t *testing.T) {
 	}{
 		{env: "A=b", life: life(0, 0, 20)},
 		{env: "GOWAYPOINT_ACCESS_LOG_REASON=true", reasons: true, life: life(0, 0, 20)},
-		{env: `PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_ACCESS_LOG_REASON":"true"}}`, reasons: true, life: life(0, 0, 20)},
+		{
+			env: `PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_ACCESS_LOG_REASON":"true"}}`, reasons: true,
+			life: life(0, 0, 20),
+		},
 		{env: "GOWAYPOINT_LOG_FAILURES=false", quiet: true, life: life(0, 0, 20)},
-		{env: `PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_LOG_FAILURES":"maybe"}}`, life: life(0, 0, 20), reported: true},
+		{
+			env:  `PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_LOG_FAILURES":"maybe"}}`,
+			life: life(0, 0, 20), reported: true,
+		},
 		{env: "GOWAYPOINT_MAX_CONNECTION_AGE=10m", life: life(10*time.Minute, 0, 20)},
-		{env: `PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_MAX_CONNECTION_STREAMS":"5000","GOWAYPOINT_CONNECTION_JITTER":"0"}}`, life: life(0, 5000, 0)},
+		{
+			env: `PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_MAX_CONNECTION_STREAMS":"5000","GOWAYPOINT_CONNECTION_JITTER":"0"}}`, life: life(0, 5000, 0),
+		},
 		{env: "GOWAYPOINT_MAX_CONNECTION_AGE=10", life: life(0, 0, 20), reported: true},
 		{env: "GOWAYPOINT_MAX_CONNECTION_STREAMS=-1", life: life(0, 0, 20), reported: true},
-		{env: "GOWAYPOINT_DYNAMIC_DNS_ALLOW=127.0.0.1, fe80::/10", life: life(0, 0, 20), allowed: "[127.0.0.1/32 fe80::/10]"},
+		{
+			env: "GOWAYPOINT_DYNAMIC_DNS_ALLOW=127.0.0.1, fe80::/10", life: life(0, 0, 20),
+			allowed: "[127.0.0.1/32 fe80::/10]",
+		},
 		{env: "GOWAYPOINT_DYNAMIC_DNS_ALLOW=localhost", life: life(0, 0, 20), reported: true},
 	} {
 		b := loadWithEnv(t, c.env)
-		if b.LogReasons != c.reasons || b.DisableFailureLog != c.quiet || b.ConnectionLifetime != c.life || fmt.Sprint(b.DynamicDNSAllowedRanges) != cmp.Or(c.allowed, "[]") {
+		if b.LogReasons != c.reasons || b.DisableFailureLog != c.quiet || b.ConnectionLifetime != c.life ||
+			fmt.Sprint(b.DynamicDNSAllowedRanges) != cmp.Or(c.allowed, "[]") {
 			t.Errorf("%s: %v %+v %v", c.env, b.LogReasons, b.ConnectionLifetime, b.DynamicDNSAllowedRanges)
 		}
-		if reported := slices.ContainsFunc(b.Reports, func(r SettingReport) bool { return strings.Contains(r.Setting, gowaypointEnvPrefix) }); reported != c.reported {
+		if reported := slices.ContainsFunc(b.Reports, func(r SettingReport) bool {
+			return strings.Contains(r.Setting, gowaypointEnvPrefix)
+		}); reported != c.reported {
 			t.Errorf("%s: reports %v", c.env, b.Reports)
 		}
 	}
@@ -256,9 +286,15 @@ func TestMaxConnections(t *testing.T) {
 // withEnv loads the settings of a plain waypoint with one more environment variable.
 func loadWithEnv(t *testing.T, env string) *Bootstrap {
 	t.Helper()
-	b, err := Load(Options{RootDir: t.TempDir(), Args: []string{"proxy", "waypoint", "--domain", "shop.svc.cluster.local"}, Version: "1.0.0", Interfaces: func() ([]net.Addr, error) {
-		return []net.Addr{&net.IPNet{IP: net.IPv4(10, 0, 0, 1), Mask: net.CIDRMask(8, 32)}}, nil
-	}, Env: []string{env, "POD_NAME=w-1", "POD_NAMESPACE=shop", "SERVICE_ACCOUNT=w", "INSTANCE_IP=10.0.0.1", "WAYPOINT_ALLOW_NO_GATEWAY_NAME=true"}})
+	b, err := Load(Options{
+		RootDir: t.TempDir(), Args: []string{"proxy", "waypoint", "--domain", "shop.svc.cluster.local"},
+		Version: "1.0.0", Interfaces: func() ([]net.Addr, error) {
+			return []net.Addr{&net.IPNet{IP: net.IPv4(10, 0, 0, 1), Mask: net.CIDRMask(8, 32)}}, nil
+		}, Env: []string{
+			env, "POD_NAME=w-1", "POD_NAMESPACE=shop", "SERVICE_ACCOUNT=w", "INSTANCE_IP=10.0.0.1",
+			"WAYPOINT_ALLOW_NO_GATEWAY_NAME=true",
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -270,7 +306,9 @@ func TestTrustedGateways(t *testing.T) {
 		"A=b":                              nil,
 		"GOWAYPOINT_TRUSTED_GATEWAYS=":     nil,
 		"GOWAYPOINT_TRUSTED_GATEWAYS=none": {"none"},
-		`PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_TRUSTED_GATEWAYS":"spiffe://a/ns/b/sa/c, a/ns/d/*"}}`: {"a/ns/b/sa/c", "a/ns/d/*"},
+		`PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_TRUSTED_GATEWAYS":"spiffe://a/ns/b/sa/c, a/ns/d/*"}}`: {
+			"a/ns/b/sa/c", "a/ns/d/*",
+		},
 	} {
 		if b := loadWithEnv(t, env); !slices.Equal(b.TrustedGateways, want) {
 			t.Errorf("%s: %q, want %q", env, b.TrustedGateways, want)
@@ -281,7 +319,9 @@ func TestTrustedGateways(t *testing.T) {
 // An invalid range is reported, and does not unblock the others.
 func TestWasmFetchSettings(t *testing.T) {
 	b := loadWithEnv(t, "BLOCKED_CIDRS_IN_WASM_FETCH=10.0.0.0/8, typo,fd00::/8")
-	reported := slices.ContainsFunc(b.Reports, func(r SettingReport) bool { return strings.Contains(r.Setting, "BLOCKED_CIDRS") })
+	reported := slices.ContainsFunc(b.Reports, func(r SettingReport) bool {
+		return strings.Contains(r.Setting, "BLOCKED_CIDRS")
+	})
 	if got := fmt.Sprint(b.WasmBlockedRanges); got != "[10.0.0.0/8 fd00::/8]" || !reported {
 		t.Errorf("got ranges %s and reports %v", got, b.Reports)
 	}

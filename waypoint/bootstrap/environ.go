@@ -79,30 +79,54 @@ var unsupportedEnvVars = map[string]struct {
 	warn     bool
 	reason   string
 }{
-	"PROV_CERT":                               {"", true, "gowaypoint only authenticates to istiod with the service account token"},
-	"XDS_AUTH_PROVIDER":                       {"", true, "gowaypoint only authenticates to istiod with the service account token"},
-	"CREDENTIAL_FETCHER_TYPE":                 {"JWT", true, "only the mounted service account token is used"},
-	"CREDENTIAL_IDENTITY_PROVIDER":            {"", false, "only the mounted service account token is used"},
-	"PKCS8_KEY":                               {"", false, "private keys always use PKCS #8, which is only visible through OUTPUT_CERTS"},
-	"PILOT_CERT_PROVIDER":                     {"istiod", false, "the root certificate is always read from the mounted files"},
-	"ISTIO_META_DNS_CAPTURE":                  {"false", false, "a waypoint does not run a DNS proxy"},
-	"ISTIO_META_ENABLE_DNS_SERVER":            {"false", false, "a waypoint does not run a DNS proxy"},
-	"DNS_PROXY_ADDR":                          {"", false, "a waypoint does not run a DNS proxy"},
-	"DNS_FORWARD_PARALLEL":                    {"", false, "a waypoint does not run a DNS proxy"},
-	"DNS_FORWARD_TIMEOUT":                     {"", false, "a waypoint does not run a DNS proxy"},
-	"ISTIO_META_ENABLE_SELF_DISCOVERY":        {"false", false, "not used by a waypoint"},
-	"PROXY_CONFIG_XDS_AGENT":                  {"false", true, "trust bundles sent over PCDS are ignored; list additional roots in caCertificatesPem in ProxyConfig"},
-	"GRPC_XDS_BOOTSTRAP":                      {"", false, "proxyless gRPC is not supported"},
-	"DISABLE_ENVOY":                           {"false", true, "ignored; the proxy always runs"},
-	"ISTIO_BOOTSTRAP":                         {"", true, "gowaypoint does not use an Envoy bootstrap configuration"},
-	"ISTIO_BOOTSTRAP_OVERRIDE":                {"", true, "gowaypoint does not use an Envoy bootstrap configuration"},
-	"CLOUD_PLATFORM":                          {"none", false, "cloud metadata servers are not queried; istiod derives the locality from the node's labels"},
-	"TOKEN_AUDIENCES":                         {"", false, "token exchange is not supported; the service account token is sent to the CA as is"},
-	"PILOT_AGENT_MERGE_ENVOY_STATS":           {"true", false, "port 15020 always serves all metrics"},
-	"ENVOY_SKIP_DEPRECATED_LOGS":              {"", false, "this variable is ignored, because gowaypoint logs no deprecation warnings; unsupported fields are listed at /census"},
-	"ENVOY_SECURE_METRICS_PORT":               {"0", true, "the mTLS metrics port is not supported; scrape port 15090 instead"},
-	"ENVOY_SECURE_MERGED_METRICS_PORT":        {"0", true, "the mTLS metrics port is not supported; scrape port 15020 instead"},
-	"ISTIO_META_OUTLIER_LOG_PATH":             {"", true, "no outlier log is written; ejected endpoints are listed at /clusters on the admin port"},
+	"PROV_CERT": {
+		"", true, "gowaypoint only authenticates to istiod with the service account token",
+	},
+	"XDS_AUTH_PROVIDER": {
+		"", true, "gowaypoint only authenticates to istiod with the service account token",
+	},
+	"CREDENTIAL_FETCHER_TYPE":      {"JWT", true, "only the mounted service account token is used"},
+	"CREDENTIAL_IDENTITY_PROVIDER": {"", false, "only the mounted service account token is used"},
+	"PKCS8_KEY": {
+		"", false, "private keys always use PKCS #8, which is only visible through OUTPUT_CERTS",
+	},
+	"PILOT_CERT_PROVIDER": {
+		"istiod", false, "the root certificate is always read from the mounted files",
+	},
+	"ISTIO_META_DNS_CAPTURE":           {"false", false, "a waypoint does not run a DNS proxy"},
+	"ISTIO_META_ENABLE_DNS_SERVER":     {"false", false, "a waypoint does not run a DNS proxy"},
+	"DNS_PROXY_ADDR":                   {"", false, "a waypoint does not run a DNS proxy"},
+	"DNS_FORWARD_PARALLEL":             {"", false, "a waypoint does not run a DNS proxy"},
+	"DNS_FORWARD_TIMEOUT":              {"", false, "a waypoint does not run a DNS proxy"},
+	"ISTIO_META_ENABLE_SELF_DISCOVERY": {"false", false, "not used by a waypoint"},
+	"PROXY_CONFIG_XDS_AGENT": {
+		"false", true,
+		"trust bundles sent over PCDS are ignored; list additional roots in caCertificatesPem in ProxyConfig",
+	},
+	"GRPC_XDS_BOOTSTRAP":       {"", false, "proxyless gRPC is not supported"},
+	"DISABLE_ENVOY":            {"false", true, "ignored; the proxy always runs"},
+	"ISTIO_BOOTSTRAP":          {"", true, "gowaypoint does not use an Envoy bootstrap configuration"},
+	"ISTIO_BOOTSTRAP_OVERRIDE": {"", true, "gowaypoint does not use an Envoy bootstrap configuration"},
+	"CLOUD_PLATFORM": {
+		"none", false, "cloud metadata servers are not queried; istiod derives the locality from the node's labels",
+	},
+	"TOKEN_AUDIENCES": {
+		"", false, "token exchange is not supported; the service account token is sent to the CA as is",
+	},
+	"PILOT_AGENT_MERGE_ENVOY_STATS": {"true", false, "port 15020 always serves all metrics"},
+	"ENVOY_SKIP_DEPRECATED_LOGS": {
+		"", false, "this variable is ignored, because gowaypoint logs no deprecation warnings; unsupported fields " +
+			"are listed at /census",
+	},
+	"ENVOY_SECURE_METRICS_PORT": {
+		"0", true, "the mTLS metrics port is not supported; scrape port 15090 instead",
+	},
+	"ENVOY_SECURE_MERGED_METRICS_PORT": {
+		"0", true, "the mTLS metrics port is not supported; scrape port 15020 instead",
+	},
+	"ISTIO_META_OUTLIER_LOG_PATH": {
+		"", true, "no outlier log is written; ejected endpoints are listed at /clusters on the admin port",
+	},
 	"ISTIO_META_LOAD_STATS_CONFIG_JSON":       {"", true, "load reporting (LRS) is not supported"},
 	"ENVOY_STATUS_PORT_ENABLE_PROXY_PROTOCOL": {"false", true, "the health port does not support the PROXY protocol"},
 	"PEER_METADATA_DISCOVERY":                 {"true", false, "always enabled for a waypoint"},

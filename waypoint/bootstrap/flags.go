@@ -23,7 +23,9 @@ type Flags struct {
 // ParseFlags reads the arguments after the program name, with or without the leading `proxy`. Flags that
 // are not known are reported and skipped, as pilot-agent skips them: charts pass what newer versions need.
 func ParseFlags(args []string) (Flags, []SettingReport, error) {
-	f := Flags{MeshConfigFile: "./etc/istio/config/mesh", ServiceCluster: defaultServiceCluster, ProxyLogLevel: "warning"}
+	f := Flags{
+		MeshConfigFile: "./etc/istio/config/mesh", ServiceCluster: defaultServiceCluster, ProxyLogLevel: "warning",
+	}
 	var rep settingReports
 	texts := map[string]*string{
 		"domain": &f.Domain, "meshConfig": &f.MeshConfigFile, "serviceCluster": &f.ServiceCluster,
@@ -56,7 +58,8 @@ func ParseFlags(args []string) (Flags, []SettingReport, error) {
 			if known {
 				*target = value
 			} else if n, err := strconv.Atoi(value); err != nil || n < 0 {
-				return f, nil, fmt.Errorf("invalid flag --concurrency=%q: must be a number of threads, or 0 for the default", value)
+				return f, nil, fmt.Errorf(
+					"invalid flag --concurrency=%q: must be a number of threads, or 0 for the default", value)
 			} else {
 				f.Concurrency = n
 			}
@@ -70,7 +73,8 @@ func ParseFlags(args []string) (Flags, []SettingReport, error) {
 			if name == "log_as_json" {
 				f.LogAsJSON = on
 			} else if !on {
-				rep.add(false, "flag --profiling", value, "profiling is always enabled on the admin port, which only listens on loopback")
+				rep.add(false, "flag --profiling", value,
+					"profiling is always enabled on the admin port, which only listens on loopback")
 			}
 		default:
 			if takesNext {
@@ -80,7 +84,8 @@ func ParseFlags(args []string) (Flags, []SettingReport, error) {
 		}
 	}
 	if f.Role != "waypoint" {
-		return f, nil, fmt.Errorf("role %q is not supported: gowaypoint can only run as a waypoint; start it with `proxy waypoint`", f.Role)
+		return f, nil, fmt.Errorf(
+			"role %q is not supported: gowaypoint can only run as a waypoint; start it with `proxy waypoint`", f.Role)
 	}
 	return f, rep, nil
 }

@@ -32,14 +32,18 @@ func FuzzPodInfo(f *testing.F) {
 // FuzzLoad: no ProxyConfig, flag or setting makes the start panic: it works, or says what is wrong.
 func FuzzLoad(f *testing.F) {
 	f.Add(`{"concurrency": 2, "proxyMetadata": {"A": "b"}}`, "--serviceCluster x", "GOWAYPOINT_MAX_CONNECTION_AGE=1m")
-	f.Add(`discoveryAddress: istiod.istio-system.svc:15012`, "--log_output_level=default:debug", "ISTIO_METAJSON_LABELS={}")
+	f.Add(`discoveryAddress: istiod.istio-system.svc:15012`, "--log_output_level=default:debug",
+		"ISTIO_METAJSON_LABELS={}")
 	f.Add(`{"terminationDrainDuration": "-5s"}`, "--domain", "SECRET_TTL=x")
 	f.Add(`{"proxyStatsMatcher": {"inclusionRegexps": ["("]}}`, "", "ISTIO_CPU_LIMIT=-1")
 	f.Fuzz(func(t *testing.T, proxyConfig, flags, env string) {
 		b, err := Load(Options{
-			RootDir: "testdata/none", Version: "1.0.0", Args: append([]string{"proxy", "waypoint", "--domain", "shop.svc.cluster.local"}, strings.Fields(flags)...),
+			RootDir: "testdata/none", Version: "1.0.0", Args: append([]string{
+				"proxy", "waypoint", "--domain", "shop.svc.cluster.local",
+			}, strings.Fields(flags)...),
 			Interfaces: func() ([]net.Addr, error) { return nil, nil },
-			Env: []string{"PROXY_CONFIG=" + proxyConfig, "POD_NAME=w-1", "POD_NAMESPACE=shop", "SERVICE_ACCOUNT=w", "INSTANCE_IP=10.0.0.1",
+			Env: []string{"PROXY_CONFIG=" + proxyConfig, "POD_NAME=w-1", "POD_NAMESPACE=shop", "SERVICE_ACCOUNT=w",
+				"INSTANCE_IP=10.0.0.1",
 				"WAYPOINT_ALLOW_NO_GATEWAY_NAME=true", env},
 		})
 		if (err == nil) != (b != nil) {

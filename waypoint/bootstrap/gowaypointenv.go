@@ -46,9 +46,11 @@ func (b *Bootstrap) readGowaypointEnv(env envReader) {
 	}
 	b.readDynamicDNSLimits(env)
 	b.ConnectionLifetime = compiled.ConnectionLifetime{
-		Duration:    nonNegativeOrDefault(env, envMaxConnectionAge, env.getDuration(envMaxConnectionAge, 0), 0),
-		MaxRequests: uint32(min(nonNegativeOrDefault(env, envMaxConnectionStreams, env.getInt(envMaxConnectionStreams, 0), 0), 1<<30)), //nolint:gosec // bounded on both sides
-		Jitter:      nonNegativeOrDefault(env, envConnectionJitter, env.getFloat(envConnectionJitter, defaultJitterPercent), defaultJitterPercent),
+		Duration: nonNegativeOrDefault(env, envMaxConnectionAge, env.getDuration(envMaxConnectionAge, 0), 0),
+		MaxRequests: uint32(min(nonNegativeOrDefault(env, envMaxConnectionStreams,
+			env.getInt(envMaxConnectionStreams, 0), 0), 1<<30)), //nolint:gosec // bounded on both sides
+		Jitter: nonNegativeOrDefault(env, envConnectionJitter,
+			env.getFloat(envConnectionJitter, defaultJitterPercent), defaultJitterPercent),
 	}
 }
 
@@ -72,20 +74,21 @@ func (b *Bootstrap) readDynamicDNSLimits(env envReader) {
 	if a, err := netip.ParseAddr(env.vars["HOST_IP"]); err == nil {
 		b.NodeIP = a.Unmap()
 	}
-	b.DynamicDNSAllowedRanges = parseEnv(env, envDynamicDNSAllow, nil, func(text string) (list []netip.Prefix, err error) {
-		for part := range strings.SplitSeq(text, ",") {
-			part = strings.TrimSpace(part)
-			p, err := netip.ParsePrefix(part)
-			if a, bad := netip.ParseAddr(part); bad == nil {
-				p, err = a.Prefix(a.BitLen())
+	b.DynamicDNSAllowedRanges = parseEnv(env, envDynamicDNSAllow, nil,
+		func(text string) (list []netip.Prefix, err error) {
+			for part := range strings.SplitSeq(text, ",") {
+				part = strings.TrimSpace(part)
+				p, err := netip.ParsePrefix(part)
+				if a, bad := netip.ParseAddr(part); bad == nil {
+					p, err = a.Prefix(a.BitLen())
+				}
+				if err != nil {
+					return nil, err
+				}
+				list = append(list, p)
 			}
-			if err != nil {
-				return nil, err
-			}
-			list = append(list, p)
-		}
-		return list, nil
-	})
+			return list, nil
+		})
 }
 
 // notNegative returns v, or def if it is negative, and reports that.

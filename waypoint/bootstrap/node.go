@@ -42,7 +42,8 @@ const EnvAllowNoGatewayName = "WAYPOINT_ALLOW_NO_GATEWAY_NAME"
 // find it in our node: the pod's labels and ISTIO_METAJSON_LABELS. A waypoint that is really meant to run
 // without (selector policies only) sets WAYPOINT_ALLOW_NO_GATEWAY_NAME=true.
 var ErrNoGatewayName = errors.New("the pod has no label " + gatewayNameLabel +
-	", so istiod would skip every policy that targets this Gateway; set the label to the Gateway's name, or set " + EnvAllowNoGatewayName + "=true to start anyway")
+	", so istiod would skip every policy that targets this Gateway; set the label to the Gateway's name, or set " +
+	EnvAllowNoGatewayName + "=true to start anyway")
 
 // checkLabels enforces ErrNoGatewayName and reports the labels that change what istiod generates.
 func checkLabels(labels map[string]string, env envReader) error {
@@ -55,9 +56,12 @@ func checkLabels(labels map[string]string, env envReader) error {
 	switch v := labels[managedLabel]; v {
 	case managedByMeshController:
 	case managedByEastWestController:
-		env.reports.add(true, "label "+managedLabel, v, "east-west gateways are not supported; inner CONNECT requests are rejected")
+		env.reports.add(true, "label "+managedLabel, v,
+			"east-west gateways are not supported; inner CONNECT requests are rejected")
 	default:
-		env.reports.add(false, "label "+managedLabel, v, "istiod treats this gateway as unmanaged and sends it no multi-network resources; the expected value is "+managedByMeshController)
+		env.reports.add(false, "label "+managedLabel, v,
+			"istiod treats this gateway as unmanaged and sends it no multi-network resources; the expected value is "+
+				managedByMeshController)
 	}
 	return nil
 }
@@ -68,7 +72,8 @@ func (b *Bootstrap) newNode(env envReader, version string) (*corev3.Node, error)
 	name, namespace := env.vars["POD_NAME"], env.vars["POD_NAMESPACE"]
 	for key, v := range map[string]string{"POD_NAME": name, "POD_NAMESPACE": namespace, "--domain": b.Flags.Domain} {
 		if v == "" || strings.Contains(v, "~") {
-			return nil, fmt.Errorf("invalid %s %q: it is required for the node ID that identifies this pod to istiod", key, v)
+			return nil, fmt.Errorf("invalid %s %q: it is required for the node ID that identifies this pod to istiod",
+				key, v)
 		}
 	}
 	meta := map[string]any{}
@@ -156,7 +161,8 @@ func nodeClusterName(pc *meshv1.ProxyConfig, labels map[string]string, workload,
 	case *meshv1.ProxyConfig_ServiceCluster:
 		name = c.ServiceCluster
 	case *meshv1.ProxyConfig_TracingServiceName_:
-		canonical := cmp.Or(labels["service.istio.io/canonical-name"], labels["app.kubernetes.io/name"], labels["app"], workload, defaultServiceCluster)
+		canonical := cmp.Or(labels["service.istio.io/canonical-name"], labels["app.kubernetes.io/name"], labels["app"],
+			workload, defaultServiceCluster)
 		switch c.TracingServiceName {
 		case meshv1.ProxyConfig_CANONICAL_NAME_ONLY:
 			name = canonical

@@ -153,22 +153,46 @@ var proxyConfigSupport = map[string]struct {
 	"hold_application_until_proxy_starts": {reason: "does not apply to a waypoint"},
 	"readiness_probe":                     {reason: "does not apply to a waypoint"},
 	"sds":                                 {reason: "no longer used by Istio"},
-	"gateway_topology":                    {reason: "passed to istiod in PROXY_CONFIG; the waypoint does not apply it directly"},
-	"tracing":                             {reason: "istiod applies the sampling rate and custom tags, but a collector set here is ignored; declare it as an extensionProvider and enable it with a Telemetry resource", warn: true},
-	"drain_duration":                      {},
-	"zipkin_address":                      {reason: "not supported; declare the collector as an extensionProvider and enable it with a Telemetry resource", warn: true},
-	"statsd_udp_address":                  {reason: "not supported; metrics are only exposed for Prometheus", warn: true},
-	"envoy_metrics_service_address":       {reason: "not supported; metrics are only exposed for Prometheus", warn: true},
-	"envoy_metrics_service":               {reason: "not supported; metrics are only exposed for Prometheus", warn: true},
-	"envoy_access_log_service":            {reason: "not supported; declare the log service as an extensionProvider and enable it with a Telemetry resource", warn: true},
-	"custom_config_file":                  {reason: "gowaypoint does not use an Envoy bootstrap configuration", warn: true},
-	"proxy_bootstrap_template_path":       {reason: "gowaypoint does not use an Envoy bootstrap configuration", warn: true},
-	"runtime_values":                      {reason: "Envoy runtime values are not supported", warn: true},
-	"private_key_provider":                {reason: "private key providers are not supported; keys are generated in the process without acceleration", warn: true},
-	"file_flush_interval":                 {reason: "access log lines are written immediately"},
-	"file_flush_min_size_kb":              {reason: "access log lines are written immediately"},
-	"stats_compression":                   {reason: "compression depends on the scraper's Accept-Encoding header"},
-	"connection_settings":                 {}, // istiod puts it into listeners; see maxConnections for the rest
+	"gateway_topology": {
+		reason: "passed to istiod in PROXY_CONFIG; the waypoint does not apply it directly",
+	},
+	"tracing": {
+		reason: "istiod applies the sampling rate and custom tags, but a collector set here is ignored; declare it " +
+			"as an extensionProvider and enable it with a Telemetry resource", warn: true,
+	},
+	"drain_duration": {},
+	"zipkin_address": {
+		reason: "not supported; declare the collector as an extensionProvider and enable it with a Telemetry resource",
+		warn:   true,
+	},
+	"statsd_udp_address": {
+		reason: "not supported; metrics are only exposed for Prometheus", warn: true,
+	},
+	"envoy_metrics_service_address": {
+		reason: "not supported; metrics are only exposed for Prometheus", warn: true,
+	},
+	"envoy_metrics_service": {
+		reason: "not supported; metrics are only exposed for Prometheus", warn: true,
+	},
+	"envoy_access_log_service": {
+		reason: "not supported; declare the log service as an extensionProvider and enable it with a " +
+			"Telemetry resource", warn: true,
+	},
+	"custom_config_file": {
+		reason: "gowaypoint does not use an Envoy bootstrap configuration", warn: true,
+	},
+	"proxy_bootstrap_template_path": {
+		reason: "gowaypoint does not use an Envoy bootstrap configuration", warn: true,
+	},
+	"runtime_values": {reason: "Envoy runtime values are not supported", warn: true},
+	"private_key_provider": {
+		reason: "private key providers are not supported; keys are generated in the process without acceleration",
+		warn:   true,
+	},
+	"file_flush_interval":    {reason: "access log lines are written immediately"},
+	"file_flush_min_size_kb": {reason: "access log lines are written immediately"},
+	"stats_compression":      {reason: "compression depends on the scraper's Accept-Encoding header"},
+	"connection_settings":    {}, // istiod puts it into listeners; see maxConnections for the rest
 }
 
 // What Envoy's overload manager is told at start, in the names that there were before connectionSettings.

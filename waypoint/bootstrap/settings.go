@@ -28,16 +28,19 @@ func (b *Bootstrap) buildIdentity(env envReader) error {
 	}
 	policy := env.getString("JWT_POLICY", "third-party-jwt")
 	if policy == "first-party-jwt" {
-		env.reports.add(false, "env JWT_POLICY", policy, "is deprecated and is treated as third-party-jwt, as in Istio 1.24 and later")
+		env.reports.add(false, "env JWT_POLICY", policy,
+			"is deprecated and is treated as third-party-jwt, as in Istio 1.24 and later")
 	}
 	// With another policy, none for one, Istio's agent sends the token when there is one, and goes without when there is not.
 	optional := policy != "third-party-jwt" && policy != "first-party-jwt"
 	if ca := env.getString("CA_PROVIDER", "Citadel"); ca != "Citadel" {
-		return fmt.Errorf("CA_PROVIDER %q is not supported: only Citadel (istiod's CA protocol) is; unset it or mount certificates with FILE_MOUNTED_CERTS", ca)
+		return fmt.Errorf("CA_PROVIDER %q is not supported: only Citadel (istiod's CA protocol) is; unset it or "+
+			"mount certificates with FILE_MOUNTED_CERTS", ca)
 	}
 	clusterID := env.vars["ISTIO_META_CLUSTER_ID"]
 	b.Discovery = DiscoveryConfig{
-		Address: pc.GetDiscoveryAddress(), ServerName: expectedServerName(pc.GetDiscoveryAddress(), env.vars["ISTIOD_SAN"]),
+		Address:              pc.GetDiscoveryAddress(),
+		ServerName:           expectedServerName(pc.GetDiscoveryAddress(), env.vars["ISTIOD_SAN"]),
 		Plaintext:            pc.GetControlPlaneAuthPolicy() == meshv1.AuthenticationPolicy_NONE,
 		SendTokenInPlaintext: env.getBool("XDS_AUTH_PLAINTEXT", false),
 		RootCA:               env.vars["XDS_ROOT_CA"], TokenFile: token, TokenOptional: optional, ClusterID: clusterID,
@@ -46,7 +49,8 @@ func (b *Bootstrap) buildIdentity(env envReader) error {
 		KeepaliveTimeout:  env.getDuration("GRPC_KEEPALIVE_TIMEOUT", 10*time.Second),
 	}
 	if b.Discovery.Plaintext {
-		env.reports.add(true, "ProxyConfig.controlPlaneAuthPolicy", "NONE", "the connection to istiod, which supplies all policies, is neither encrypted nor authenticated")
+		env.reports.add(true, "ProxyConfig.controlPlaneAuthPolicy", "NONE",
+			"the connection to istiod, which supplies all policies, is neither encrypted nor authenticated")
 	}
 	switch b.CompliancePolicy = env.vars["COMPLIANCE_POLICY"]; b.CompliancePolicy {
 	case "", "fips-140-2", "fips-140-3", "pqc":
@@ -79,7 +83,8 @@ func (b *Bootstrap) buildIdentity(env envReader) error {
 	}
 	b.Identity = identity.SourceConfig{
 		Root: b.RootDir, FileMounted: env.getBool("FILE_MOUNTED_CERTS", false),
-		SDSSocket: env.vars["WORKLOAD_IDENTITY_SOCKET_FILE"], SDSTimeout: env.getDuration("WORKLOAD_IDENTITY_SOCKET_TIMEOUT", 0), OutputDir: env.vars["OUTPUT_CERTS"],
+		SDSSocket:  env.vars["WORKLOAD_IDENTITY_SOCKET_FILE"],
+		SDSTimeout: env.getDuration("WORKLOAD_IDENTITY_SOCKET_TIMEOUT", 0), OutputDir: env.vars["OUTPUT_CERTS"],
 		CSR: identity.CSRConfig{
 			Address: caAddress, ServerName: expectedServerName(caAddress, caName), RootCA: caRoot,
 			TokenFile: token, TokenOptional: optional, ClusterID: clusterID, Headers: env.withPrefix("CA_HEADER_"),
@@ -164,10 +169,12 @@ func (b *Bootstrap) readStatsConfig(rep *settingReports) StatsConfig {
 		LocalhostOnly:    b.ProxyConfig.GetProxyMetadata()["METRICS_LOCALHOST_ACCESS_ONLY"] == "true",
 	}
 	if flush := interval("statsFlushInterval"); flush != 0 {
-		rep.add(false, "annotation "+prefix+"statsFlushInterval", flush.String(), "ignored; every scrape returns current values")
+		rep.add(false, "annotation "+prefix+"statsFlushInterval", flush.String(),
+			"ignored; every scrape returns current values")
 	}
 	if v := b.Annotations[prefix+"statsHistogramBuckets"]; v != "" && json.Unmarshal([]byte(v), &s.Buckets) != nil {
-		reportInvalid("statsHistogramBuckets", "must be a JSON object that maps metric prefixes to bucket bounds; using the default buckets")
+		reportInvalid("statsHistogramBuckets",
+			"must be a JSON object that maps metric prefixes to bucket bounds; using the default buckets")
 	}
 	if b.Annotations[prefix+"statsHistogramBins"] != "" {
 		reportInvalid("statsHistogramBins", "not supported; set the buckets with statsHistogramBuckets")

@@ -138,7 +138,8 @@ func proxyProtocolHeader(v compiled.ProxyProtocol, b *Binding) []byte {
 		if v4 {
 			family = "TCP4"
 		}
-		return fmt.Appendf(nil, "PROXY %s %s %s %d %d\r\n", family, from.WithZone(""), to.WithZone(""), b.Client.Port(), b.Local.Port())
+		return fmt.Appendf(nil, "PROXY %s %s %s %d %d\r\n", family, from.WithZone(""), to.WithZone(""),
+			b.Client.Port(), b.Local.Port())
 	}
 	addresses := append(from.AsSlice(), to.AsSlice()...)
 	addresses = binary.BigEndian.AppendUint16(addresses, b.Client.Port())

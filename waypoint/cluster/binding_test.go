@@ -21,7 +21,9 @@ import (
 
 // What auto_sni and auto_san_validation make of an authority.
 func TestTLSNamesFromAuthority(t *testing.T) {
-	_, c := newSingleCluster(t, &compiled.Cluster{AutoSNI: true, AutoSANValidation: true, SNIHeader: "x-name", Service: telemetry.Service{Host: "db.example.com"}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		AutoSNI: true, AutoSANValidation: true, SNIHeader: "x-name", Service: telemetry.Service{Host: "db.example.com"},
+	})
 	for _, e := range []struct{ authority, header, sni, verify string }{
 		{"api.example.com", "", "api.example.com", "api.example.com"},
 		{"API.Example.com:8443", "", "api.example.com", "api.example.com"},
@@ -40,10 +42,12 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 			t.Errorf("%+v: SNI %q, certificate %q", e, got.SNI, got.VerifyHosts)
 		}
 	}
-	if got := c.BindSession(netip.AddrPort{}, netip.AddrPort{}).tlsOptions(""); got.SNI != "db.example.com" || got.VerifyHosts[0] != "db.example.com" {
+	if got := c.BindSession(netip.AddrPort{}, netip.AddrPort{}).tlsOptions(""); got.SNI != "db.example.com" ||
+		got.VerifyHosts[0] != "db.example.com" {
 		t.Errorf("a TCP session: %+v", got)
 	}
-	if _, plain := newSingleCluster(t, &compiled.Cluster{}); plain.BindRequest(&message.Head{Authority: "a"}, netip.AddrPort{}, netip.AddrPort{}) != nil {
+	if _, plain := newSingleCluster(t, &compiled.Cluster{}); plain.BindRequest(&message.Head{Authority: "a"},
+		netip.AddrPort{}, netip.AddrPort{}) != nil {
 		t.Error("connections of a cluster without such options belong to nobody")
 	}
 }
@@ -58,19 +62,24 @@ func TestConnectionsAreBoundToServerName(t *testing.T) {
 		server.EnableHTTP2 = true
 		server.StartTLS()
 		t.Cleanup(server.Close)
-		m := NewManager(Options{ClientTLS: func(_ *compiled.ClientTLS, names identity.ConnectionOptions) (*tls.Config, error) {
-			next := "http/1.1"
-			if version == message.HTTP2 {
-				next = "h2"
-			}
-			return &tls.Config{ServerName: names.SNI, InsecureSkipVerify: true, NextProtos: []string{next}}, nil //nolint:gosec // names are what is tested
-		}})
+		m := NewManager(Options{
+			ClientTLS: func(_ *compiled.ClientTLS, names identity.ConnectionOptions) (*tls.Config, error) {
+				next := "http/1.1"
+				if version == message.HTTP2 {
+					next = "h2"
+				}
+				return &tls.Config{ServerName: names.SNI, InsecureSkipVerify: true, NextProtos: []string{next}},
+					nil //nolint:gosec // names are what is tested
+			},
+		})
 		t.Cleanup(m.Close)
 		ep := newTestEndpoint(server.Listener.Addr().String(), 1, 0, 0)
 		ep.Hops = append(ep.Hops, compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
 		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {
 			Name: "c", Protocol: compiled.UseDownstream, AutoSNI: true, Endpoints: []*compiled.Endpoint{ep},
-			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
+			CircuitBreakers: compiled.CircuitBreakers{
+				MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited,
+			},
 		}}})
 		c := m.Get("c")
 		made := map[string]string{} // connections by name
@@ -106,19 +115,23 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 			server.Config.ErrorLog = log.New(io.Discard, "", 0)
 			server.StartTLS()
 			t.Cleanup(server.Close)
-			m := NewManager(Options{ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
-				cfg := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // as above
-				if configured != "" {
-					cfg.NextProtos = []string{configured}
-				}
-				return cfg, nil
-			}})
+			m := NewManager(Options{
+				ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
+					cfg := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // as above
+					if configured != "" {
+						cfg.NextProtos = []string{configured}
+					}
+					return cfg, nil
+				},
+			})
 			t.Cleanup(m.Close)
 			ep := newTestEndpoint(server.Listener.Addr().String(), 1, 0, 0)
 			ep.Hops = append(ep.Hops, compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
 			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {
 				Name: "c", Protocol: protocol, Endpoints: []*compiled.Endpoint{ep},
-				CircuitBreakers: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
+				CircuitBreakers: compiled.CircuitBreakers{
+					MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited,
+				},
 			}}})
 			if _, err := m.Get("c").Hosts()[0].Acquire(t.Context(), message.HTTP11, nil); err == nil {
 				t.Error("the server refuses, and there is a connection")
@@ -140,10 +153,14 @@ func TestIdleBoundConnectionsAreLimited(t *testing.T) {
 		address  string
 		protocol compiled.Protocol
 	}{{one, compiled.UpstreamHTTP1}, {two, compiled.UpstreamHTTP2}} {
-		_, c := newSingleCluster(t, &compiled.Cluster{SendsProxyHeader: true, Protocol: e.protocol, Endpoints: []*compiled.Endpoint{newTestEndpoint(e.address, 1, 0, 0)}})
+		_, c := newSingleCluster(t, &compiled.Cluster{
+			SendsProxyHeader: true, Protocol: e.protocol,
+			Endpoints: []*compiled.Endpoint{newTestEndpoint(e.address, 1, 0, 0)},
+		})
 		h := c.Hosts()[0]
 		for port := range uint16(maxIdleBoundConns + 50) {
-			if err := sendGetWithBinding(h, c.BindSession(netip.AddrPortFrom(netip.IPv4Unspecified(), port), netip.AddrPort{})); err != nil {
+			if err := sendGetWithBinding(h,
+				c.BindSession(netip.AddrPortFrom(netip.IPv4Unspecified(), port), netip.AddrPort{})); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -189,17 +206,32 @@ func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority st
 
 // The examples of HAProxy's specification, and what it leaves to a proxy.
 func TestProxyProtocolHeader(t *testing.T) {
-	v4 := &Binding{Client: netip.MustParseAddrPort("192.168.0.1:56324"), Local: netip.MustParseAddrPort("192.168.0.11:443")}
-	v6 := &Binding{Client: netip.MustParseAddrPort("[2001:db8::1]:1"), Local: netip.MustParseAddrPort("[2001:db8::2]:65535")}
+	v4 := &Binding{
+		Client: netip.MustParseAddrPort("192.168.0.1:56324"), Local: netip.MustParseAddrPort("192.168.0.11:443"),
+	}
+	v6 := &Binding{
+		Client: netip.MustParseAddrPort("[2001:db8::1]:1"), Local: netip.MustParseAddrPort("[2001:db8::2]:65535"),
+	}
 	mixed := &Binding{Client: v4.Client, Local: v6.Local}
 	for _, e := range []struct {
 		b  *Binding
 		v1 string
 		v2 string // behind the signature
 	}{
-		{v4, "PROXY TCP4 192.168.0.1 192.168.0.11 56324 443\r\n", "\x21\x11\x00\x0c\xc0\xa8\x00\x01\xc0\xa8\x00\x0b\xdc\x04\x01\xbb"},
-		{v6, "PROXY TCP6 2001:db8::1 2001:db8::2 1 65535\r\n", "\x21\x21\x00\x24 \x01\r\xb8" + strings.Repeat("\x00", 11) + "\x01 \x01\r\xb8" + strings.Repeat("\x00", 11) + "\x02\x00\x01\xff\xff"},
-		{mixed, "PROXY TCP6 ::ffff:192.168.0.1 2001:db8::2 56324 65535\r\n", "\x21\x21\x00\x24" + strings.Repeat("\x00", 10) + "\xff\xff\xc0\xa8\x00\x01 \x01\r\xb8" + strings.Repeat("\x00", 11) + "\x02\xdc\x04\xff\xff"},
+		{
+			v4, "PROXY TCP4 192.168.0.1 192.168.0.11 56324 443\r\n",
+			"\x21\x11\x00\x0c\xc0\xa8\x00\x01\xc0\xa8\x00\x0b\xdc\x04\x01\xbb",
+		},
+		{
+			v6, "PROXY TCP6 2001:db8::1 2001:db8::2 1 65535\r\n",
+			"\x21\x21\x00\x24 \x01\r\xb8" + strings.Repeat("\x00", 11) + "\x01 \x01\r\xb8" +
+				strings.Repeat("\x00", 11) + "\x02\x00\x01\xff\xff",
+		},
+		{
+			mixed, "PROXY TCP6 ::ffff:192.168.0.1 2001:db8::2 56324 65535\r\n",
+			"\x21\x21\x00\x24" + strings.Repeat("\x00", 10) + "\xff\xff\xc0\xa8\x00\x01 \x01\r\xb8" +
+				strings.Repeat("\x00", 11) + "\x02\xdc\x04\xff\xff",
+		},
 		{nil, "PROXY UNKNOWN\r\n", "\x20\x00\x00\x00"},
 	} {
 		if got := string(proxyProtocolHeader(compiled.ProxyV1, e.b)); got != e.v1 {
@@ -214,7 +246,8 @@ func TestProxyProtocolHeader(t *testing.T) {
 // HTTP/1.1 and HTTP/2 share connections between the same requests.
 func TestBindingEqualityMatchesPoolKey(t *testing.T) {
 	one, other := netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2")
-	all := []*Binding{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true}, {ServerName: "a", VerifyName: true}, {ServerName: "a", SendSNI: true, VerifyName: true},
+	all := []*Binding{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},
+		{ServerName: "a", VerifyName: true}, {ServerName: "a", SendSNI: true, VerifyName: true},
 		{Client: one, Local: other}, {Client: other, Local: one}, {ServerName: "a", Client: one, Local: other}}
 	for i, a := range all {
 		for j, b := range all {

@@ -149,7 +149,9 @@ func (c *Cluster) waitForConnection(ctx context.Context, h *Host, try func() (Le
 				return Lease{}, ErrHostUnreachable
 			}
 		case <-ctx.Done():
-			return Lease{}, &ConnectError{Hop: "pool", Err: context.Cause(ctx), Timeout: errors.Is(ctx.Err(), context.DeadlineExceeded)}
+			return Lease{}, &ConnectError{
+				Hop: "pool", Err: context.Cause(ctx), Timeout: errors.Is(ctx.Err(), context.DeadlineExceeded),
+			}
 		}
 	}
 }

@@ -16,7 +16,9 @@ import (
 )
 
 func TestMaxRequests(t *testing.T) {
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(2), CircuitBreakers: compiled.CircuitBreakers{MaxRequests: 2}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: makeEndpoints(2), CircuitBreakers: compiled.CircuitBreakers{MaxRequests: 2},
+	})
 	a, b := c.Hosts()[0], c.Hosts()[1]
 	if !a.TryBeginRequest() || !b.TryBeginRequest() || a.TryBeginRequest() {
 		t.Error("not two of three")
@@ -31,20 +33,26 @@ func TestMaxRequests(t *testing.T) {
 }
 
 func TestMaxConnectionsLimitsSessions(t *testing.T) {
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
+	})
 	h := c.Hosts()[0]
 	if !h.TryBeginSession() || h.TryBeginSession() || c.Stats.SessionOverflows.Load() != 1 {
 		t.Error("not one of two")
 	}
 	h.EndSession()
-	if h.Active() != 0 || c.Stats.ConnectionsActive.Load() != 0 || h.Stats.ConnectActive.Load() != 0 || !h.TryBeginSession() {
+	if h.Active() != 0 || c.Stats.ConnectionsActive.Load() != 0 || h.Stats.ConnectActive.Load() != 0 ||
+		!h.TryBeginSession() {
 		t.Error("the session has ended, and there is no room")
 	}
 }
 
 func TestMaxRetries(t *testing.T) {
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxRetries: 1, MaxRequests: unlimited}})
-	if !c.TryBeginRetry() || c.TryBeginRetry() || c.Stats.RetriesTotal.Load() != 1 || c.Stats.RetryOverflows.Load() != 1 {
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxRetries: 1, MaxRequests: unlimited},
+	})
+	if !c.TryBeginRetry() || c.TryBeginRetry() || c.Stats.RetriesTotal.Load() != 1 ||
+		c.Stats.RetryOverflows.Load() != 1 {
 		t.Error("not one of two")
 	}
 	c.EndRetry()
@@ -54,8 +62,9 @@ func TestMaxRetries(t *testing.T) {
 }
 
 func TestRetryBudget(t *testing.T) {
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{
-		MaxRequests: unlimited, MaxRetries: 1, RetryBudget: &compiled.RetryBudget{Percent: 20, MinConcurrency: 3}}})
+	_, c := newSingleCluster(t,
+		&compiled.Cluster{Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{
+			MaxRequests: unlimited, MaxRetries: 1, RetryBudget: &compiled.RetryBudget{Percent: 20, MinConcurrency: 3}}})
 	retries := func() (n int) {
 		for c.TryBeginRetry() {
 			n++
@@ -127,7 +136,8 @@ func sendGetWithBinding(h *Host, b *Binding) error {
 		}
 	}
 	defer l.Release()
-	if err := l.Stream.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: "/"}, true); err != nil {
+	if err := l.Stream.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: "/"},
+		true); err != nil {
 		return err
 	}
 	if err := l.Stream.Flush(); err != nil {
@@ -161,7 +171,8 @@ func TestMaxConnections(t *testing.T) {
 	}
 	wg.Wait()
 	if peakConns.Load() != 2 || c.Stats.ConnectionsTotal.Load() != 2 {
-		t.Errorf("%d connections at the same time, %d in all, want 2", peakConns.Load(), c.Stats.ConnectionsTotal.Load())
+		t.Errorf("%d connections at the same time, %d in all, want 2", peakConns.Load(),
+			c.Stats.ConnectionsTotal.Load())
 	}
 	if c.Stats.PendingActive.Load() != 0 || c.Stats.Overflows.Load() != 0 {
 		t.Errorf("pending %d, overflows %d", c.Stats.PendingActive.Load(), c.Stats.Overflows.Load())
@@ -183,7 +194,8 @@ func TestMaxPendingRequests(t *testing.T) {
 	for c.Stats.PendingActive.Load() == 0 {
 		time.Sleep(time.Millisecond)
 	}
-	if _, err := h.Acquire(context.Background(), message.HTTP11, nil); !errors.Is(err, ErrOverflow) || c.Stats.Overflows.Load() != 1 {
+	if _, err := h.Acquire(context.Background(), message.HTTP11, nil); !errors.Is(err, ErrOverflow) ||
+		c.Stats.Overflows.Load() != 1 {
 		t.Errorf("a second one that waits: %v", err)
 	}
 	gone := errors.New("the client has gone")
@@ -201,8 +213,9 @@ func TestMaxPendingRequests(t *testing.T) {
 func TestEveryHostMayHaveAConnection(t *testing.T) {
 	a, _ := startHTTP1Backend(t)
 	b, _ := startHTTP1Backend(t)
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(a, 1, 0, 0), newTestEndpoint(b, 1, 0, 0)},
-		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxRequests: unlimited}})
+	_, c := newSingleCluster(t,
+		&compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(a, 1, 0, 0), newTestEndpoint(b, 1, 0, 0)},
+			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxRequests: unlimited}})
 	for _, h := range c.Hosts() {
 		if err := sendGet(h); err != nil {
 			t.Errorf("%s: %v", h.Key, err)
@@ -213,7 +226,9 @@ func TestEveryHostMayHaveAConnection(t *testing.T) {
 // A connection that has carried as many requests as it may ends with the last of them, and makes room for the next one. These limits are
 // what Istio's documentation of circuit breaking begins with.
 func TestMaxRequestsPerConnection(t *testing.T) {
-	for name, protocol := range map[string]compiled.Protocol{"HTTP/1.1": compiled.UpstreamHTTP1, "HTTP/2": compiled.UpstreamHTTP2} {
+	for name, protocol := range map[string]compiled.Protocol{
+		"HTTP/1.1": compiled.UpstreamHTTP1, "HTTP/2": compiled.UpstreamHTTP2,
+	} {
 		t.Run(name, func(t *testing.T) {
 			release := make(chan struct{})
 			close(release)
@@ -221,7 +236,8 @@ func TestMaxRequestsPerConnection(t *testing.T) {
 			if protocol == compiled.UpstreamHTTP1 {
 				addr, _ = startHTTP1Backend(t)
 			}
-			_, c := newSingleCluster(t, &compiled.Cluster{Protocol: protocol, Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)}, MaxRequests: 2,
+			_, c := newSingleCluster(t, &compiled.Cluster{Protocol: protocol,
+				Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)}, MaxRequests: 2,
 				CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: unlimited}})
 			const requests = 10
 			done := make(chan error, 1)

@@ -18,8 +18,9 @@ import (
 )
 
 func newTestEndpoint(addr string, weight, priority uint32, health compiled.Health) *compiled.Endpoint {
-	return &compiled.Endpoint{Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: weight, Priority: priority,
-		Health: health, Hops: []compiled.Hop{{Dial: addr}}}
+	return &compiled.Endpoint{Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: weight,
+		Priority: priority,
+		Health:   health, Hops: []compiled.Hop{{Dial: addr}}}
 }
 
 func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) {
@@ -28,7 +29,9 @@ func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) 
 	t.Cleanup(m.Close)
 	cfg.Name = "c"
 	if cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
-		cfg.CircuitBreakers = compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited}
+		cfg.CircuitBreakers = compiled.CircuitBreakers{
+			MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited,
+		}
 	}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
 	return m, m.Get("c")
@@ -52,7 +55,10 @@ func approxEqual(a, b float64) bool { return math.Abs(a-b) < 0.05 }
 
 func TestLBPoliciesDistributeByWeight(t *testing.T) {
 	three := func(wa, wb, wc uint32) []*compiled.Endpoint {
-		return []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", wa, 0, 0), newTestEndpoint("10.0.0.2:80", wb, 0, 0), newTestEndpoint("10.0.0.3:80", wc, 0, 0)}
+		return []*compiled.Endpoint{
+			newTestEndpoint("10.0.0.1:80", wa, 0, 0), newTestEndpoint("10.0.0.2:80", wb, 0, 0),
+			newTestEndpoint("10.0.0.3:80", wc, 0, 0),
+		}
 	}
 	for _, p := range []compiled.LBPolicy{compiled.LeastRequest, compiled.RoundRobin, compiled.Random} {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: three(1, 1, 1), LB: compiled.LBConfig{Policy: p}})
@@ -66,14 +72,19 @@ func TestLBPoliciesDistributeByWeight(t *testing.T) {
 			heavy = 1.0 / 3 // RANDOM ignores weights, as in Envoy.
 		}
 		_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: three(1, 1, 2), LB: compiled.LBConfig{Policy: p}})
-		if s := pickShares(t, c, 9000); !approxEqual(s["10.0.0.3:80"], heavy) || !approxEqual(s["10.0.0.1:80"], (1-heavy)/2) {
+		if s := pickShares(t, c, 9000); !approxEqual(s["10.0.0.3:80"], heavy) ||
+			!approxEqual(s["10.0.0.1:80"], (1-heavy)/2) {
 			t.Errorf("policy %d, weights 1 1 2: %v", p, s)
 		}
 	}
 }
 
 func TestLeastRequestAvoidsBusyHost(t *testing.T) {
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 1, 0, 0)}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: []*compiled.Endpoint{
+			newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 1, 0, 0),
+		},
+	})
 	busy := c.Hosts()[0]
 	for range 10 {
 		busy.BeginRequest()
@@ -85,28 +96,42 @@ func TestLeastRequestAvoidsBusyHost(t *testing.T) {
 
 func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 	up, down := compiled.Healthy, compiled.Unhealthy
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down)}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: []*compiled.Endpoint{
+			newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down),
+		},
+	})
 	if s := pickShares(t, c, 100); s["10.0.0.1:80"] < 0.999 {
 		t.Errorf("an unhealthy endpoint was picked: %v", s)
 	}
-	_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)}})
+	_, c = newSingleCluster(t, &compiled.Cluster{
+		Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)},
+	})
 	if _, err := c.Pick(&PickContext{}); !errors.Is(err, ErrNoHealthyHost) {
 		t.Errorf("panic threshold 0: %v", err)
 	}
-	_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)}, LB: compiled.LBConfig{PanicThreshold: 50}})
+	_, c = newSingleCluster(t, &compiled.Cluster{
+		Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)},
+		LB:        compiled.LBConfig{PanicThreshold: 50},
+	})
 	if _, err := c.Pick(&PickContext{}); err != nil {
 		t.Errorf("panic threshold 50: %v", err)
 	}
 	// Half of priority 0 is healthy: 1.4 × 0.5 of the load stays there, the rest spills.
 	_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{
-		newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down), newTestEndpoint("10.0.1.1:80", 1, 1, up)}})
+		newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down),
+		newTestEndpoint("10.0.1.1:80", 1, 1, up)}})
 	if s := pickShares(t, c, 9000); !approxEqual(s["10.0.0.1:80"], 0.7) || !approxEqual(s["10.0.1.1:80"], 0.3) {
 		t.Errorf("spill-over: %v", s)
 	}
 }
 
 func TestPreviousHostsAreSkipped(t *testing.T) {
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 1, 0, 0)}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: []*compiled.Endpoint{
+			newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 1, 0, 0),
+		},
+	})
 	first := c.Hosts()[0]
 	same := 0
 	for range 1000 {
@@ -130,7 +155,9 @@ func TestHostStateSurvivesPush(t *testing.T) {
 	m, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{a}})
 	h := c.Hosts()[0]
 	h.BeginRequest()
-	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: []*compiled.Endpoint{b, a}}}})
+	m.Update(&compiled.Config{
+		Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: []*compiled.Endpoint{b, a}}},
+	})
 	if c != m.Get("c") || len(c.Hosts()) != 2 || c.Hosts()[1] != h || h.Active() != 1 {
 		t.Error("the host's state was lost")
 	}
@@ -146,9 +173,10 @@ func TestHostStateSurvivesPush(t *testing.T) {
 }
 
 func TestOriginalDestination(t *testing.T) {
-	_, c := newSingleCluster(t, &compiled.Cluster{OriginalDst: &compiled.OriginalDst{Hops: func(d netip.AddrPort) []compiled.Hop {
-		return []compiled.Hop{{Dial: netip.AddrPortFrom(d.Addr(), 15008).String()}}
-	}}})
+	_, c := newSingleCluster(t,
+		&compiled.Cluster{OriginalDst: &compiled.OriginalDst{Hops: func(d netip.AddrPort) []compiled.Hop {
+			return []compiled.Hop{{Dial: netip.AddrPortFrom(d.Addr(), 15008).String()}}
+		}}})
 	dst := netip.MustParseAddrPort("10.244.0.7:8080")
 	h1, err := c.Pick(&PickContext{OriginalDst: dst})
 	if err != nil {
@@ -215,8 +243,11 @@ func countConnsFor250Requests(t *testing.T, limit uint32) int {
 	t.Helper()
 	release := make(chan struct{})
 	addr, conns, mu := startHTTP2Backend(t, release)
-	_, c := newSingleCluster(t, &compiled.Cluster{Protocol: compiled.UpstreamHTTP2, Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
-		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: unlimited, MaxRequests: unlimited}})
+	_, c := newSingleCluster(t, &compiled.Cluster{Protocol: compiled.UpstreamHTTP2,
+		Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: limit, MaxPending: unlimited, MaxRequests: unlimited,
+		}})
 	h := c.Hosts()[0]
 	var wg sync.WaitGroup
 	var placed atomic.Int64 // requests that have a stream, or have failed to get one
@@ -235,7 +266,8 @@ func countConnsFor250Requests(t *testing.T, limit uint32) int {
 					return err
 				}
 				defer l.Release()
-				if err := l.Stream.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: "/"}, true); err != nil {
+				if err := l.Stream.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: "/"},
+					true); err != nil {
 					return err
 				}
 				if err := l.Stream.Flush(); err != nil {
@@ -252,7 +284,8 @@ func countConnsFor250Requests(t *testing.T, limit uint32) int {
 			}()
 		}()
 	}
-	for end := time.Now().Add(30 * time.Second); placed.Load() < min(250, 100*int64(limit)); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(30 * time.Second); placed.Load() < min(250,
+		100*int64(limit)); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Errorf("only %d requests have a stream", placed.Load())
 			break
@@ -272,7 +305,9 @@ func countConnsFor250Requests(t *testing.T, limit uint32) int {
 }
 
 func TestConnectErrorNamesFailedHop(t *testing.T) {
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint("127.0.0.1:1", 1, 0, 0)}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: []*compiled.Endpoint{newTestEndpoint("127.0.0.1:1", 1, 0, 0)},
+	})
 	_, err := c.Hosts()[0].Acquire(context.Background(), message.HTTP11, nil)
 	var ce *ConnectError
 	if !errors.As(err, &ce) || ce.Hop != "dial 127.0.0.1:1" {

@@ -36,17 +36,24 @@ func TestConnectFailureAtEachHop(t *testing.T) {
 		{hops: []compiled.Hop{closedPort, {ProxyProtocol: compiled.ProxyV1}}, want: "dial nobody: connection refused"},
 		{hops: []compiled.Hop{closedPort, podEndpoint(1).Hops[1]}, want: "dial nobody: connection refused"},
 		{hops: podEndpoint(1).Hops, rejects: true, want: "CONNECT 10.0.0.1:80: CONNECT failed with status 503"},
-		{hops: podEndpoint(1).Hops, delay: time.Second, want: "CONNECT 10.0.0.1:80: no response to CONNECT: context deadline exceeded", timeout: true},
+		{
+			hops: podEndpoint(1).Hops, delay: time.Second,
+			want: "CONNECT 10.0.0.1:80: no response to CONNECT: context deadline exceeded", timeout: true,
+		},
 		{hops: podEndpoint(1, secure("none")).Hops, want: "TLS: no certificate", left: []string{"reset at 0s"}},
 	} {
-		withBothHTTPVersions(t, compiled.Cluster{ConnectTimeout: 200 * time.Millisecond, Endpoints: []*compiled.Endpoint{{Key: "e", Hops: c.hops}}}, func(f *fakeNode, h *Host) {
+		withBothHTTPVersions(t, compiled.Cluster{
+			ConnectTimeout: 200 * time.Millisecond, Endpoints: []*compiled.Endpoint{{Key: "e", Hops: c.hops}},
+		}, func(f *fakeNode, h *Host) {
 			f.setTunnelBehavior(c.delay, c.rejects)
 			_, err := h.Acquire(context.Background(), message.HTTP11, nil)
 			ce, ok := errors.AsType[*ConnectError](err)
-			if !ok || err.Error() != c.want || ce.Timeout != c.timeout || ce.singleHop != (len(c.hops) == 1) || c.timeout != (time.Since(f.startTime) == 200*time.Millisecond) {
+			if !ok || err.Error() != c.want || ce.Timeout != c.timeout || ce.singleHop != (len(c.hops) == 1) ||
+				c.timeout != (time.Since(f.startTime) == 200*time.Millisecond) {
 				f.t.Errorf("after %v: %#v, want %s", time.Since(f.startTime), err, c.want)
 			}
-			if h.Stats.ConnectFail.Load() != 1 || f.cluster.Stats.ConnectFailures.Load() != 1 || h.Stats.ConnectTotal.Load() != 0 || !h.LastConnected().IsZero() {
+			if h.Stats.ConnectFail.Load() != 1 || f.cluster.Stats.ConnectFailures.Load() != 1 ||
+				h.Stats.ConnectTotal.Load() != 0 || !h.LastConnected().IsZero() {
 				f.t.Errorf("%s: %d failures are counted", c.want, h.Stats.ConnectFail.Load())
 			}
 			f.wantConnections(h, c.left...)
@@ -58,7 +65,8 @@ func TestConnectFailureAtEachHop(t *testing.T) {
 		if _, err := h.Connect(context.Background(), nil); !errors.Is(err, invalid.ConfigErr) {
 			f.t.Errorf("an endpoint that cannot be honoured is dialled: %v", err)
 		}
-		if _, err := f.cluster.Connect(context.Background()); !errors.Is(err, ErrNoHealthyHost) || f.cluster.Stats.NoneHealthy.Load() != 1 {
+		if _, err := f.cluster.Connect(context.Background()); !errors.Is(err, ErrNoHealthyHost) ||
+			f.cluster.Stats.NoneHealthy.Load() != 1 {
 			f.t.Errorf("or picked: %v", err)
 		}
 	})
@@ -80,9 +88,11 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 		return ours, nil
 	})})
 	defer m.Close()
-	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {SendsProxyHeader: true, Endpoints: []*compiled.Endpoint{
-		{Key: "e", Hops: []compiled.Hop{{Dial: "e"}, {ProxyProtocol: compiled.ProxyV1}}},
-	}}}})
+	m.Update(&compiled.Config{
+		Clusters: map[string]*compiled.Cluster{"c": {SendsProxyHeader: true, Endpoints: []*compiled.Endpoint{
+			{Key: "e", Hops: []compiled.Hop{{Dial: "e"}, {ProxyProtocol: compiled.ProxyV1}}},
+		}}},
+	})
 	c, client, local := m.Get("c"), netip.MustParseAddrPort("10.0.0.9:4321"), netip.MustParseAddrPort("10.96.0.1:80")
 	for b, want := range map[*Binding]string{
 		c.BindSession(client, local):                                "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
@@ -113,8 +123,10 @@ func TestEachOptionSetsOwnBindingFields(t *testing.T) {
 		{compiled.Cluster{SendsProxyHeader: true}, Binding{Client: client, Local: client}},
 	} {
 		_, cluster := newSingleCluster(t, &c.cfg)
-		b := cluster.BindRequest(&message.Head{Authority: "a.example", Fields: *makeHeaders("x-empty", "")}, client, client)
-		if names := b.tlsOptions("pod"); *b != c.want || names.HostName != "pod" || (names.SNI != "") != b.SendSNI || (names.VerifyHosts != nil) != b.VerifyName {
+		b := cluster.BindRequest(&message.Head{Authority: "a.example", Fields: *makeHeaders("x-empty", "")},
+			client, client)
+		if names := b.tlsOptions("pod"); *b != c.want || names.HostName != "pod" || (names.SNI != "") != b.SendSNI ||
+			(names.VerifyHosts != nil) != b.VerifyName {
 			t.Errorf("%+v with %+v, want %+v", b, names, c.want)
 		}
 	}
@@ -131,10 +143,13 @@ func TestHopsKeyDistinguishesHops(t *testing.T) {
 	x := through(compiled.ConnectRequest{Authority: "x"})
 	seen := map[string]int{}
 	for i, hops := range [][]compiled.Hop{
-		{}, {a}, {b}, {a, one}, {a, two}, {b, one}, {a, x}, {x, one}, {a, one, x}, {b, one, x}, {a, two, x}, {a, one, x, one}, {a, one, x, two},
-		{a, one, through(compiled.ConnectRequest{Authority: "y"})}, {a, one, through(compiled.ConnectRequest{Authority: "x", UsePost: true})},
+		{}, {a}, {b}, {a, one}, {a, two}, {b, one}, {a, x}, {x, one}, {a, one, x}, {b, one, x}, {a, two, x},
+		{a, one, x, one}, {a, one, x, two},
+		{a, one, through(compiled.ConnectRequest{Authority: "y"})},
+		{a, one, through(compiled.ConnectRequest{Authority: "x", UsePost: true})},
 		{a, one, through(compiled.ConnectRequest{Authority: "x", Headers: []header.Field{{Name: "n", Value: "v"}}})},
-		{a, {ProxyProtocol: compiled.ProxyV1}}, {a, {ProxyProtocol: compiled.ProxyV2}}, {through(compiled.ConnectRequest{Authority: "y"}), one},
+		{a, {ProxyProtocol: compiled.ProxyV1}}, {a, {ProxyProtocol: compiled.ProxyV2}},
+		{through(compiled.ConnectRequest{Authority: "y"}), one},
 	} {
 		if other, ok := seen[hopsKey(hops)]; ok {
 			t.Errorf("ways %d and %d are one", other, i)
@@ -147,7 +162,9 @@ func TestHopsKeyDistinguishesHops(t *testing.T) {
 func TestClusterLeaseAccounting(t *testing.T) {
 	ejects := testOutlierConfig()
 	ejects.Consecutive5xx, ejects.MaxEjectionPercent = 1, 100
-	cfg := compiled.Cluster{Outlier: ejects, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 9, MaxRequests: 1}}
+	cfg := compiled.Cluster{
+		Outlier: ejects, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 9, MaxRequests: 1},
+	}
 	lease := func(f *fakeNode, within time.Duration) (Lease, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), within)
 		defer cancel()
@@ -156,7 +173,8 @@ func TestClusterLeaseAccounting(t *testing.T) {
 	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
 		for i := range uint64(2) {
 			l, err := lease(f, time.Second)
-			if err != nil || h.Active() != 1 || h.Stats.RequestsTotal.Load() != i+1 || f.cluster.Stats.RequestsTotal.Load() != i+1 || !f.cluster.livenessWatched.Load() {
+			if err != nil || h.Active() != 1 || h.Stats.RequestsTotal.Load() != i+1 ||
+				f.cluster.Stats.RequestsTotal.Load() != i+1 || !f.cluster.livenessWatched.Load() {
 				f.t.Fatalf("%v, %d active", err, h.Active())
 			}
 			if _, err := lease(f, time.Second); !errors.Is(err, ErrOverflow) {
@@ -230,18 +248,22 @@ func TestProxyRequestsSkipUnreachableHost(t *testing.T) {
 	} {
 		ejects := testOutlierConfig()
 		ejects.Consecutive5xx, ejects.MaxEjectionPercent = 1, 100
-		withFakePods(t, &compiled.Cluster{LB: compiled.LBConfig{Policy: compiled.RoundRobin}, Outlier: ejects}, func(p *fakePods, c *Cluster) {
-			for _, h := range c.Hosts()[1:] {
-				p.setMode(h, podDead)
-			}
-			if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 || c.Stats.Ejections.Load() != 0 || !c.Hosts()[1].Avoided() {
-				t.Errorf("%s: %v, %d active, %d ejected", name, err, c.Stats.RequestsActive.Load(), c.Stats.Ejections.Load())
-			}
-			start := time.Now()
-			if _, err := c.Hosts()[1].Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) || time.Since(start) > 0 {
-				t.Errorf("%s to who is known to be silent: %v after %v", name, err, time.Since(start))
-			}
-		})
+		withFakePods(t, &compiled.Cluster{LB: compiled.LBConfig{Policy: compiled.RoundRobin}, Outlier: ejects},
+			func(p *fakePods, c *Cluster) {
+				for _, h := range c.Hosts()[1:] {
+					p.setMode(h, podDead)
+				}
+				if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 || c.Stats.Ejections.Load() != 0 ||
+					!c.Hosts()[1].Avoided() {
+					t.Errorf("%s: %v, %d active, %d ejected", name, err, c.Stats.RequestsActive.Load(),
+						c.Stats.Ejections.Load())
+				}
+				start := time.Now()
+				if _, err := c.Hosts()[1].Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
+					time.Since(start) > 0 {
+					t.Errorf("%s to who is known to be silent: %v after %v", name, err, time.Since(start))
+				}
+			})
 	}
 }
 
@@ -260,17 +282,18 @@ func TestDialSplitsTimeoutAmongAddresses(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			var seen []string
-			m := NewManager(Options{DialPolicy: DialPolicy{LocalAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.9")}}, Dialer: dialerFunc(func(ctx context.Context, address string) (net.Conn, error) {
-				seen = append(seen, fmt.Sprint(address, " at ", time.Since(start)))
-				switch address {
-				case "good":
-					return &net.TCPConn{}, nil
-				case "silent":
-					<-ctx.Done()
-					return nil, ctx.Err()
-				}
-				return nil, errors.New("connection refused")
-			})})
+			m := NewManager(Options{DialPolicy: DialPolicy{LocalAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.9")}},
+				Dialer: dialerFunc(func(ctx context.Context, address string) (net.Conn, error) {
+					seen = append(seen, fmt.Sprint(address, " at ", time.Since(start)))
+					switch address {
+					case "good":
+						return &net.TCPConn{}, nil
+					case "silent":
+						<-ctx.Done()
+						return nil, ctx.Err()
+					}
+					return nil, errors.New("connection refused")
+				})})
 			defer m.Close()
 			ctx, cancel := context.WithTimeout(context.Background(), 9*time.Second)
 			defer cancel()
@@ -286,7 +309,9 @@ func TestDialSplitsTimeoutAmongAddresses(t *testing.T) {
 // Who waits for a connection gets it the moment that it is free, first come, first served.
 func TestPendingRequestsAreServedInOrder(t *testing.T) {
 	for name, reuses := range map[string]uint32{"kept": 0, "closed": 1} {
-		withFakeNode(t, compiled.Cluster{MaxRequests: reuses, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 3}}, func(f *fakeNode, h *Host) {
+		withFakeNode(t, compiled.Cluster{
+			MaxRequests: reuses, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 3},
+		}, func(f *fakeNode, h *Host) {
 			first := f.acquireLease(h, nil)
 			served := make(chan string, 3)
 			for i := range 3 {
@@ -301,12 +326,17 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 			}
 			sendAndRelease(first, "/")
 			time.Sleep(time.Second)
-			if got := []string{<-served, <-served, <-served}; !slices.Equal(got, []string{"0 at 0s <nil>", "1 at 1ms <nil>", "2 at 2ms <nil>"}) || len(f.cluster.pending.waiters) > 0 {
+			if got := []string{
+				<-served, <-served, <-served,
+			}; !slices.Equal(got, []string{"0 at 0s <nil>", "1 at 1ms <nil>", "2 at 2ms <nil>"}) ||
+				len(f.cluster.pending.waiters) > 0 {
 				f.t.Errorf("%s: %q, %d still wait", name, got, len(f.cluster.pending.waiters))
 			}
 		})
 	}
-	withFakeNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1}}, func(f *fakeNode, h *Host) {
+	withFakeNode(t, compiled.Cluster{
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1},
+	}, func(f *fakeNode, h *Host) {
 		defer f.acquireLease(h, nil).Release()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
@@ -341,13 +371,18 @@ func TestPendingQueueWakeOrder(t *testing.T) {
 
 // Sessions and requests are counted at their host and in its cluster, and so is the connection that a host may have beyond the limit.
 func TestHostAndClusterCounters(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)}, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}}, func(f *fakeNode, h *Host) {
+	withFakeNode(t, compiled.Cluster{
+		Endpoints:       []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)},
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
+	}, func(f *fakeNode, h *Host) {
 		want := func(h *Host, when, counts string) {
 			f.t.Helper()
 			c := &f.cluster.Stats
-			if got := fmt.Sprintf("host: requests %d of %d, connections %d of %d; cluster: requests %d of %d, connections %d of %d",
+			if got := fmt.Sprintf(
+				"host: requests %d of %d, connections %d of %d; cluster: requests %d of %d, connections %d of %d",
 				h.Active(), h.Stats.RequestsTotal.Load(), h.Stats.ConnectActive.Load(), h.Stats.ConnectTotal.Load(),
-				c.RequestsActive.Load(), c.RequestsTotal.Load(), c.ConnectionsActive.Load(), c.ConnectionsTotal.Load()); got != counts {
+				c.RequestsActive.Load(), c.RequestsTotal.Load(), c.ConnectionsActive.Load(),
+				c.ConnectionsTotal.Load()); got != counts {
 				f.t.Errorf("%s: %s", when, got)
 			}
 		}
@@ -355,12 +390,15 @@ func TestHostAndClusterCounters(t *testing.T) {
 		want(h, "a session", "host: requests 1 of 1, connections 1 of 1; cluster: requests 1 of 1, connections 1 of 1")
 		other := f.cluster.Hosts()[1]
 		l := f.acquireLease(other, nil)
-		want(other, "another host's first", "host: requests 0 of 0, connections 1 of 1; cluster: requests 1 of 1, connections 2 of 2")
+		want(other, "another host's first",
+			"host: requests 0 of 0, connections 1 of 1; cluster: requests 1 of 1, connections 2 of 2")
 		l.Release()
 		h.EndSession()
 		want(h, "at the end", "host: requests 0 of 1, connections 0 of 1; cluster: requests 0 of 1, connections 0 of 2")
 	})
-	_, c := newSingleCluster(t, &compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{RetryBudget: &compiled.RetryBudget{Percent: 100}}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		CircuitBreakers: compiled.CircuitBreakers{RetryBudget: &compiled.RetryBudget{Percent: 100}},
+	})
 	if c.TryBeginRetry() {
 		t.Error("a retry without any request")
 	}

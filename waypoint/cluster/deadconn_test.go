@@ -25,7 +25,8 @@ func TestPoolDropsImmediatelyClosedConnections(t *testing.T) {
 	defer m.Close()
 	p := newPool(m)
 	for range 2000 {
-		if s, _, err := p.open(context.Background(), "k", func(context.Context) (message.Conn, error) { return closedConn{}, nil }, poolConfig{}); err == nil {
+		if s, _, err := p.open(context.Background(), "k",
+			func(context.Context) (message.Conn, error) { return closedConn{}, nil }, poolConfig{}); err == nil {
 			s.Reset(message.Cancel)
 		}
 	}

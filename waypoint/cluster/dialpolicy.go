@@ -45,7 +45,8 @@ func (r *DialPolicy) checkAddr(a netip.Addr) error {
 	default:
 		return nil
 	}
-	return fmt.Errorf("%s is %s, which clients are not allowed to reach; to allow it, add it to GOWAYPOINT_DYNAMIC_DNS_ALLOW", a, kind)
+	return fmt.Errorf("%s is %s, which clients are not allowed to reach; to allow it, add it to "+
+		"GOWAYPOINT_DYNAMIC_DNS_ALLOW", a, kind)
 }
 
 // isInterface tells whether a network interface of this pod has the address. They are asked each time: an interface may come later.

@@ -57,8 +57,10 @@ func (m *Manager) DirectCluster(name string, to DirectTarget) *Cluster {
 func (t DirectTarget) clusterConfig(name string) *compiled.Cluster {
 	c := &compiled.Cluster{
 		Name: name, Protocol: compiled.UpstreamHTTP2, LB: compiled.LBConfig{Policy: compiled.RoundRobin},
-		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
-		Warm:            true, // It expects no endpoints from istiod.
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited,
+		},
+		Warm: true, // It expects no endpoints from istiod.
 	}
 	host := compiled.DNSName{Host: t.Host, Port: t.Port, Template: compiled.Endpoint{Weight: 1}}
 	if a, err := netip.ParseAddr(t.Host); err == nil {

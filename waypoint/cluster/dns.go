@@ -39,7 +39,9 @@ type dnsRefresher struct {
 func startDNSRefresher(c *Cluster, cfg *compiled.DNS) *dnsRefresher {
 	ctx, cancel := context.WithCancel(context.Background())
 	first := make(chan struct{})
-	r := &dnsRefresher{cfg: cfg, cancel: cancel, firstLookupDone: first, endpointsByName: make([][]*compiled.Endpoint, len(cfg.Names))}
+	r := &dnsRefresher{
+		cfg: cfg, cancel: cancel, firstLookupDone: first, endpointsByName: make([][]*compiled.Endpoint, len(cfg.Names)),
+	}
 	var firstLookup sync.WaitGroup
 	firstLookup.Add(len(cfg.Names))
 	for i := range cfg.Names {
@@ -78,7 +80,8 @@ func (r *dnsRefresher) refreshLoop(ctx context.Context, c *Cluster, i int, first
 			c.manager.opts.Logger.Warn("DNS name no longer resolves to any address", "cluster", c.Name, "name", n.Host)
 			r.publishEndpoints(c, i, nil)
 		default:
-			c.manager.opts.Logger.Warn("DNS lookup failed; keeping the previous addresses", "cluster", c.Name, "name", n.Host, "error", err)
+			c.manager.opts.Logger.Warn("DNS lookup failed; keeping the previous addresses", "cluster", c.Name, "name",
+				n.Host, "error", err)
 		}
 		firstLookup()
 		select {
@@ -110,7 +113,8 @@ func (r *dnsRefresher) refreshDelay(ttl time.Duration) time.Duration {
 func (r *dnsRefresher) publishEndpoints(c *Cluster, i int, eps []*compiled.Endpoint) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.dns == r && !slices.EqualFunc(r.endpointsByName[i], eps, func(a, b *compiled.Endpoint) bool { return a.Key == b.Key }) {
+	if c.dns == r &&
+		!slices.EqualFunc(r.endpointsByName[i], eps, func(a, b *compiled.Endpoint) bool { return a.Key == b.Key }) {
 		r.endpointsByName[i] = eps
 		c.setEndpointsLocked(c.Config(), slices.Concat(r.endpointsByName...))
 	}
@@ -138,7 +142,9 @@ func (c *Cluster) waitForFirstLookup() bool {
 }
 
 // lookup returns the addresses of a name that the family wants, and their TTL.
-func lookupAddrs(ctx context.Context, res Resolver, family clusterv3.Cluster_DnsLookupFamily, host string, timeout time.Duration) ([]netip.Addr, time.Duration, error) {
+func lookupAddrs(
+	ctx context.Context, res Resolver, family clusterv3.Cluster_DnsLookupFamily, host string, timeout time.Duration,
+) ([]netip.Addr, time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	network := "ip"

@@ -31,12 +31,17 @@ func pickAddressOrError(c *Cluster, name string) string {
 // An answer holds for its TTL, at least for the shortest refresh, and without one for the usual refresh. For a moment more it serves while the name is looked
 // up again; later a request waits for that.
 func TestDynamicDNSRefreshTiming(t *testing.T) {
-	for ttl, holds := range map[time.Duration]time.Duration{30 * time.Second: 30 * time.Second, time.Second: 5 * time.Second, 0: time.Minute} {
+	for ttl, holds := range map[time.Duration]time.Duration{
+		30 * time.Second: 30 * time.Second, time.Second: 5 * time.Second, 0: time.Minute,
+	} {
 		for _, c := range []struct {
 			after   time.Duration // the answer's end
 			lookups int
 			want    string
-		}{{-1, 1, "198.51.100.1:80"}, {0, 2, "198.51.100.1:80"}, {5*time.Second - 1, 2, "198.51.100.1:80"}, {5 * time.Second, 2, "198.51.100.2:80"}} {
+		}{
+			{-1, 1, "198.51.100.1:80"}, {0, 2, "198.51.100.1:80"}, {5*time.Second - 1, 2, "198.51.100.1:80"},
+			{5 * time.Second, 2, "198.51.100.2:80"},
+		} {
 			synctest.Test(t, func(t *testing.T) {
 				z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
 				z.ttl = ttl
@@ -50,7 +55,8 @@ func TestDynamicDNSRefreshTiming(t *testing.T) {
 				time.AfterFunc(time.Millisecond, func() { close(z.gate) })
 				got := pickAddressOrError(cluster, "a.example.com")
 				if time.Sleep(time.Second); got != c.want || z.lookupCount("a.example.com") != c.lookups {
-					t.Errorf("TTL %v, %v after its end: %s, asked %d times", ttl, c.after, got, z.lookupCount("a.example.com"))
+					t.Errorf("TTL %v, %v after its end: %s, asked %d times", ttl, c.after, got,
+						z.lookupCount("a.example.com"))
 				}
 			})
 		}
@@ -60,7 +66,9 @@ func TestDynamicDNSRefreshTiming(t *testing.T) {
 // The name that was used last the longest time ago gives way to a new one, and all are forgotten in time; but none that has a request.
 func TestDNSCacheEviction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newWildcardCluster(t, newFakeResolver(nil), Options{}, func(d *compiled.DynamicDNS) { d.HostWildcard, d.HostTTL = "", time.Minute })
+		c := newWildcardCluster(t, newFakeResolver(nil), Options{}, func(d *compiled.DynamicDNS) {
+			d.HostWildcard, d.HostTTL = "", time.Minute
+		})
 		hosts := map[int]*Host{}
 		use := func(numbers ...int) (err error) {
 			for _, n := range numbers {
@@ -75,7 +83,8 @@ func TestDNSCacheEviction(t *testing.T) {
 			n := c.snapshot.Load().dnsCache
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			if got := strings.NewReplacer("192.0.2.", "", ":443", "").Replace(fmt.Sprint(slices.Sorted(maps.Keys(n.entries)))); got != names {
+			if got := strings.NewReplacer("192.0.2.", "", ":443",
+				"").Replace(fmt.Sprint(slices.Sorted(maps.Keys(n.entries)))); got != names {
 				t.Errorf("%s: %s, want %s", when, got, names)
 			}
 		}
@@ -83,7 +92,8 @@ func TestDNSCacheEviction(t *testing.T) {
 			t.Fatal(err)
 		}
 		want("a fourth", "[1 3 4]")
-		if e := hosts[4].Endpoint(); !hosts[2].closed || e.Hostname != "192.0.2.4" || e.Address.String() != "192.0.2.4:443" || e.Weight != 1 {
+		if e := hosts[4].Endpoint(); !hosts[2].closed || e.Hostname != "192.0.2.4" ||
+			e.Address.String() != "192.0.2.4:443" || e.Weight != 1 {
 			t.Errorf("the forgotten one is closed: %v; the new one is %+v", hosts[2].closed, e)
 		}
 		for _, n := range []int{1, 3, 4} {
@@ -109,8 +119,10 @@ func TestMatchesWildcard(t *testing.T) {
 		wildcard, host string
 		want           bool
 	}{
-		{"*.Example.com", "a.example.com", true}, {"*.example.com", "a.b.example.com", true}, {"*.example.com", "example.com", false}, {"*.example.com", "a.example.com.evil", false},
-		{"Example.com", "example.com", true}, {"example.com", "a.example.com", false}, {"", "a", true}, {"", "", false}, {"*", "a", true},
+		{"*.Example.com", "a.example.com", true}, {"*.example.com", "a.b.example.com", true},
+		{"*.example.com", "example.com", false}, {"*.example.com", "a.example.com.evil", false},
+		{"Example.com", "example.com", true}, {"example.com", "a.example.com", false}, {"", "a", true}, {"", "", false},
+		{"*", "a", true},
 	} {
 		if matchesWildcard(c.wildcard, c.host) != c.want {
 			t.Errorf("%+v", c)
@@ -139,7 +151,9 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 				cfg.DNS = &compiled.DNS{RefreshRate: time.Minute}
 			}
 			for _, n := range names {
-				cfg.DNS.Names = append(cfg.DNS.Names, compiled.DNSName{Host: n, Port: 443, Template: compiled.Endpoint{Hostname: n, Hops: []compiled.Hop{tls}}})
+				cfg.DNS.Names = append(cfg.DNS.Names, compiled.DNSName{
+					Host: n, Port: 443, Template: compiled.Endpoint{Hostname: n, Hops: []compiled.Hop{tls}},
+				})
 			}
 			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
 		}
@@ -149,7 +163,8 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 			got := ""
 			for _, h := range m.Get("c").Hosts() {
 				e := h.Endpoint()
-				if got += e.Hostname + "@" + e.Key + " "; e.DisplayName != e.Key || e.Address.String() != e.Key || e.Hops[0].Dial != e.Key || (endpointTLSKey(e.Hops) == "") != (e.Hostname == "") {
+				if got += e.Hostname + "@" + e.Key + " "; e.DisplayName != e.Key || e.Address.String() != e.Key ||
+					e.Hops[0].Dial != e.Key || (endpointTLSKey(e.Hops) == "") != (e.Hostname == "") {
 					t.Errorf("%s: %+v", when, e)
 				}
 			}
@@ -163,7 +178,8 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 		before := m.Get("c").snapshot.Load()
 		want("the same again", "a@192.0.2.1:443 a@192.0.2.2:443 b@192.0.2.3:443", 1, 1)
 		time.Sleep(time.Minute)
-		if want("a minute later", "a@192.0.2.1:443 a@192.0.2.2:443 b@192.0.2.3:443", 2, 2); m.Get("c").snapshot.Load() != before {
+		if want("a minute later", "a@192.0.2.1:443 a@192.0.2.2:443 b@192.0.2.3:443", 2,
+			2); m.Get("c").snapshot.Load() != before {
 			t.Error("the same answers make the levels anew")
 		}
 		push("b")
@@ -182,14 +198,20 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 
 // A request waits for the first answer of a new cluster, for no longer than for a connection.
 func TestRequestWaitsForFirstLookup(t *testing.T) {
-	for takes, want := range map[time.Duration]string{time.Second: "192.0.2.1:80 after 1s", 9 * time.Second: "no healthy upstream after 5s"} {
+	for takes, want := range map[time.Duration]string{
+		time.Second: "192.0.2.1:80 after 1s", 9 * time.Second: "no healthy upstream after 5s",
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			z := newFakeResolver(map[string][]string{"a": {"192.0.2.1"}})
 			z.gate = make(chan struct{})
 			time.AfterFunc(takes, func() { close(z.gate) })
 			m := NewManager(Options{Resolver: z})
 			defer m.Close()
-			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {DNS: &compiled.DNS{Names: []compiled.DNSName{{Host: "a", Port: 80}}}}}})
+			m.Update(&compiled.Config{
+				Clusters: map[string]*compiled.Cluster{
+					"c": {DNS: &compiled.DNS{Names: []compiled.DNSName{{Host: "a", Port: 80}}}},
+				},
+			})
 			start := time.Now()
 			if got := pickAddressOrError(m.Get("c"), "") + " after " + time.Since(start).String(); got != want {
 				t.Errorf("%s, want %s", got, want)
@@ -201,7 +223,15 @@ func TestRequestWaitsForFirstLookup(t *testing.T) {
 // The TTL of a look-up is the shortest of all answers that have addresses, over a stream in whichever pieces they come.
 func TestShortestAddressTTLIsRecorded(t *testing.T) {
 	message := func(h dnsmessage.Header, ttl uint32, body dnsmessage.ResourceBody) []byte {
-		m := dnsmessage.Message{Header: h, Answers: []dnsmessage.Resource{{Header: dnsmessage.ResourceHeader{Name: dnsmessage.MustNewName("a."), Class: dnsmessage.ClassINET, TTL: ttl}, Body: body}}}
+		m := dnsmessage.Message{
+			Header: h, Answers: []dnsmessage.Resource{
+				{
+					Header: dnsmessage.ResourceHeader{
+						Name: dnsmessage.MustNewName("a."), Class: dnsmessage.ClassINET, TTL: ttl,
+					}, Body: body,
+				},
+			},
+		}
 		b, err := m.Pack()
 		if err != nil {
 			t.Fatal(err)
@@ -216,12 +246,19 @@ func TestShortestAddressTTLIsRecorded(t *testing.T) {
 		"a shorter one": {message(good, 7, six), 7 * time.Second},
 		"a longer one":  {message(good, 99, six), 30 * time.Second},
 		"a question":    {message(dnsmessage.Header{}, 7, four), 30 * time.Second},
-		"an error":      {message(dnsmessage.Header{Response: true, RCode: dnsmessage.RCodeNameError}, 7, four), 30 * time.Second},
-		"only an alias": {message(good, 7, &dnsmessage.CNAMEResource{CNAME: dnsmessage.MustNewName("b.")}), 30 * time.Second},
+		"an error": {
+			message(dnsmessage.Header{Response: true, RCode: dnsmessage.RCodeNameError}, 7, four), 30 * time.Second,
+		},
+		"only an alias": {
+			message(good, 7, &dnsmessage.CNAMEResource{CNAME: dnsmessage.MustNewName("b.")}), 30 * time.Second,
+		},
 		"not a message": {[]byte{0, 1, 0}, 30 * time.Second},
 	} {
 		for _, readSize := range []int{1, 512} {
-			l := &dnsConn{Conn: readOnlyConn{source: strings.NewReader(string(message(good, 30, four)) + string(c.second))}, ttl: &ttlRecorder{}, isStream: true}
+			l := &dnsConn{
+				Conn: readOnlyConn{source: strings.NewReader(string(message(good, 30, four)) + string(c.second))},
+				ttl:  &ttlRecorder{}, isStream: true,
+			}
 			for err := error(nil); err == nil; {
 				_, err = l.Read(make([]byte, readSize))
 			}
@@ -262,7 +299,8 @@ func TestDNSQueryIsRetransmitted(t *testing.T) {
 		_, _ = c.Write([]byte("two"))
 		_, err := c.Read(make([]byte, 9))
 		_ = ours.Close()
-		if got := fmt.Sprint(<-received, errors.Is(err, os.ErrDeadlineExceeded), " at ", time.Since(start)); got != "one at 0s, two at 0s, two at 1s, two at 2s, true at 2.5s" {
+		if got := fmt.Sprint(<-received, errors.Is(err, os.ErrDeadlineExceeded), " at ",
+			time.Since(start)); got != "one at 0s, two at 0s, two at 1s, two at 2s, true at 2.5s" {
 			t.Error(got)
 		}
 	})

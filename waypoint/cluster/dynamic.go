@@ -87,7 +87,10 @@ func (n *dnsCache) pick(authority string, port uint16) (*Host, error) {
 		return e.hostOrError()
 	}
 	if n.pendingRequests >= n.cfg.MaxPendingRequests {
-		return nil, &NameError{Name: host, Overflow: true, Err: fmt.Errorf("too many pending DNS lookups (%d requests are waiting)", n.pendingRequests)}
+		return nil, &NameError{
+			Name: host, Overflow: true,
+			Err: fmt.Errorf("too many pending DNS lookups (%d requests are waiting)", n.pendingRequests),
+		}
 	}
 	done := e.lookupDone
 	n.pendingRequests++
@@ -137,9 +140,13 @@ func (n *dnsCache) entryLocked(host string, port uint16) (*dnsCacheEntry, error)
 		return e, nil
 	}
 	if len(n.entries) >= n.cfg.MaxNames && !n.evictOldestLocked() {
-		return nil, &NameError{Name: host, Overflow: true, Err: fmt.Errorf("DNS cache is full (%d names)", len(n.entries))}
+		return nil, &NameError{
+			Name: host, Overflow: true, Err: fmt.Errorf("DNS cache is full (%d names)", len(n.entries)),
+		}
 	}
-	e := &dnsCacheEntry{Host: &Host{cluster: n.cluster, Key: key, createdAt: time.Now()}, hostname: key[:len(host)], port: port}
+	e := &dnsCacheEntry{
+		Host: &Host{cluster: n.cluster, Key: key, createdAt: time.Now()}, hostname: key[:len(host)], port: port,
+	}
 	n.entries[key] = e
 	return e, nil
 }
@@ -173,7 +180,8 @@ func (n *dnsCache) resolveEntry(e *dnsCacheEntry) {
 		addrs = []netip.Addr{ip.Unmap()}
 	} else {
 		// Absolute: a name that a client chose is not looked for in the search list of this pod.
-		addrs, ttl, err = lookupAddrs(context.Background(), n.cluster.manager.opts.Resolver, n.cfg.Family, e.hostname+".", n.cfg.Timeout)
+		addrs, ttl, err = lookupAddrs(context.Background(), n.cluster.manager.opts.Resolver, n.cfg.Family,
+			e.hostname+".", n.cfg.Timeout)
 	}
 	if err == nil && len(addrs) == 0 {
 		err = errors.New("DNS returned no addresses")
@@ -207,8 +215,9 @@ func (n *dnsCache) newEndpoint(e *dnsCacheEntry, addrs []netip.Addr) *compiled.E
 		}
 	}
 	return &compiled.Endpoint{
-		Key: e.Key, DisplayName: dial.Dial, Address: netip.AddrPortFrom(addrs[0], e.port), Weight: 1, Hostname: e.hostname,
-		Hops: append([]compiled.Hop{dial}, n.cfg.Hops...),
+		Key: e.Key, DisplayName: dial.Dial, Address: netip.AddrPortFrom(addrs[0], e.port), Weight: 1,
+		Hostname: e.hostname,
+		Hops:     append([]compiled.Hop{dial}, n.cfg.Hops...),
 	}
 }
 

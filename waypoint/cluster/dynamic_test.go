@@ -78,19 +78,24 @@ func newWildcardCluster(t *testing.T, z *fakeResolver, o Options, change func(*c
 	o.Resolver = z
 	m := NewManager(o)
 	t.Cleanup(m.Close)
-	d := &compiled.DynamicDNS{HostWildcard: "*.example.com", DefaultPort: 80, Refresh: time.Hour, MinRefresh: time.Millisecond, Timeout: time.Second,
+	d := &compiled.DynamicDNS{HostWildcard: "*.example.com", DefaultPort: 80, Refresh: time.Hour,
+		MinRefresh: time.Millisecond, Timeout: time.Second,
 		HostTTL: time.Hour, MaxNames: 3, MaxPendingRequests: 2}
 	if change != nil {
 		change(d)
 	}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", DynamicDNS: d,
-		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited}}}})
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited,
+		}}}})
 	return m.Get("c")
 }
 
 // Where the authority of a request leads.
 func TestDynamicDNSResolvesAuthority(t *testing.T) {
-	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1", "198.51.100.2"}, "example.org": {"198.51.100.3"}})
+	z := newFakeResolver(map[string][]string{
+		"a.example.com": {"198.51.100.1", "198.51.100.2"}, "example.org": {"198.51.100.3"},
+	})
 	c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.MaxNames = 100 })
 	for authority, want := range map[string]string{
 		"a.example.com":       "198.51.100.1:80 and [198.51.100.2:80]",
@@ -233,7 +238,10 @@ func (d *recordingDialer) DialContext(_ context.Context, _, address string) (net
 
 // Names do not lead to where only this proxy can get, save where that is allowed. Of several addresses the first that answers is taken.
 func TestDialPolicyBlocksLocalAddresses(t *testing.T) {
-	own := DialPolicy{LocalAddrs: []netip.Addr{netip.MustParseAddr("10.0.0.9")}, Allowed: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}}
+	own := DialPolicy{
+		LocalAddrs: []netip.Addr{netip.MustParseAddr("10.0.0.9")},
+		Allowed:    []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")},
+	}
 	for _, e := range []struct {
 		addresses string
 		seen      string
@@ -252,7 +260,8 @@ func TestDialPolicyBlocksLocalAddresses(t *testing.T) {
 		{"127.0.0.1 198.51.100.1 198.51.100.2", "198.51.100.1:80 198.51.100.2:80"},
 	} {
 		d := &recordingDialer{reachable: "198.51.100.2:80"}
-		c := newWildcardCluster(t, newFakeResolver(map[string][]string{"a.example.com": strings.Fields(e.addresses)}), Options{Dialer: d, DialPolicy: own}, nil)
+		c := newWildcardCluster(t, newFakeResolver(map[string][]string{"a.example.com": strings.Fields(e.addresses)}),
+			Options{Dialer: d, DialPolicy: own}, nil)
 		h, err := c.Pick(&PickContext{DynamicHost: "a.example.com"})
 		if err != nil {
 			t.Fatal(err)

@@ -47,7 +47,9 @@ type podTunnel struct {
 	endReason string       // how and when; "": it has not
 }
 
-var noLimits = compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited}
+var noLimits = compiled.CircuitBreakers{
+	MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited,
+}
 
 // pod is an endpoint of the farm.
 func podEndpoint(n int, more ...compiled.Hop) *compiled.Endpoint {
@@ -61,12 +63,13 @@ func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Ho
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeNode{t: t, startTime: time.Now(), done: make(chan struct{})}
-		f.manager = NewManager(Options{Dialer: f, Logger: slog.New(slog.DiscardHandler), ClientTLS: func(c *compiled.ClientTLS, _ identity.ConnectionOptions) (*tls.Config, error) {
-			if c.Key == "none" {
-				return nil, errors.New("no certificate")
-			}
-			return &tls.Config{ServerName: "pod"}, nil
-		}})
+		f.manager = NewManager(Options{Dialer: f, Logger: slog.New(slog.DiscardHandler),
+			ClientTLS: func(c *compiled.ClientTLS, _ identity.ConnectionOptions) (*tls.Config, error) {
+				if c.Key == "none" {
+					return nil, errors.New("no certificate")
+				}
+				return &tls.Config{ServerName: "pod"}, nil
+			}})
 		if cfg.Endpoints == nil && cfg.OriginalDst == nil && cfg.DynamicDNS == nil {
 			cfg.Endpoints = []*compiled.Endpoint{podEndpoint(1)}
 		}
@@ -89,8 +92,10 @@ func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Ho
 			}
 			f.mu.Unlock()
 			time.Sleep(time.Minute)
-			if s := &f.cluster.Stats; s.ConnectionsActive.Load() != 0 || s.PendingActive.Load() != 0 || f.cluster.activeDials.Load() != 0 {
-				t.Errorf("when all is over: %d connections, %d wait, %d connect", s.ConnectionsActive.Load(), s.PendingActive.Load(), f.cluster.activeDials.Load())
+			if s := &f.cluster.Stats; s.ConnectionsActive.Load() != 0 || s.PendingActive.Load() != 0 ||
+				f.cluster.activeDials.Load() != 0 {
+				t.Errorf("when all is over: %d connections, %d wait, %d connect", s.ConnectionsActive.Load(),
+					s.PendingActive.Load(), f.cluster.activeDials.Load())
 			}
 		}()
 		do(f, first)
@@ -178,7 +183,9 @@ func (f *fakeNode) servePod(v *podTunnel, number int) error {
 				case <-f.done:
 				}
 			}
-			_ = s.WriteHead(&message.Head{Status: 200, Fields: *makeHeaders("x-connection", fmt.Sprint(number), "x-more", paddingByPath[q.Path])}, true)
+			_ = s.WriteHead(&message.Head{
+				Status: 200, Fields: *makeHeaders("x-connection", fmt.Sprint(number), "x-more", paddingByPath[q.Path]),
+			}, true)
 		}).Serve()
 		return nil
 	}
@@ -187,7 +194,8 @@ func (f *fakeNode) servePod(v *podTunnel, number int) error {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(v, "HTTP/1.1 200 OK\r\nx-connection: %d\r\nx-more: %s\r\ncontent-length: 0\r\n\r\n", number, paddingByPath[q.URL.Path])
+		fmt.Fprintf(v, "HTTP/1.1 200 OK\r\nx-connection: %d\r\nx-more: %s\r\ncontent-length: 0\r\n\r\n", number,
+			paddingByPath[q.URL.Path])
 	}
 }
 
@@ -261,7 +269,9 @@ func (f *fakeNode) wantConnections(h *Host, want ...string) {
 // inBothVersions runs a test with pods that are spoken to in HTTP/1.1, and in HTTP/2.
 func withBothHTTPVersions(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Host)) {
 	t.Helper()
-	for name, protocol := range map[string]compiled.Protocol{"HTTP1": compiled.UpstreamHTTP1, "HTTP2": compiled.UpstreamHTTP2} {
+	for name, protocol := range map[string]compiled.Protocol{
+		"HTTP1": compiled.UpstreamHTTP1, "HTTP2": compiled.UpstreamHTTP2,
+	} {
 		cfg.Protocol = protocol
 		t.Run(name, func(t *testing.T) { withFakeNode(t, cfg, do) })
 	}

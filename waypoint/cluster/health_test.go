@@ -13,7 +13,9 @@ import (
 // A zone fails, and outlier detection takes its endpoints out one after the other. Whoever is out is not picked any more, from the next pick on, and
 // the others share the load.
 func TestEjectedHostsAreSkippedImmediately(t *testing.T) {
-	for _, policy := range []compiled.LBPolicy{compiled.LeastRequest, compiled.RoundRobin, compiled.RingHash, compiled.Maglev} {
+	for _, policy := range []compiled.LBPolicy{
+		compiled.LeastRequest, compiled.RoundRobin, compiled.RingHash, compiled.Maglev,
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			m, c := newEjectableCluster(2000, policy)
 			defer m.Close()
@@ -64,7 +66,14 @@ func newEjectableCluster(n int, policy compiled.LBPolicy) (*Manager, *Cluster) {
 	o := testOutlierConfig()
 	o.MaxEjectionPercent = 100
 	m := NewManager(Options{})
-	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(n), Outlier: o, LB: compiled.LBConfig{Policy: policy, MinRingSize: 1024}}}})
+	m.Update(&compiled.Config{
+		Clusters: map[string]*compiled.Cluster{
+			"c": {
+				Name: "c", Endpoints: makeEndpoints(n), Outlier: o,
+				LB: compiled.LBConfig{Policy: policy, MinRingSize: 1024},
+			},
+		},
+	})
 	return m, m.Get("c")
 }
 

@@ -19,26 +19,31 @@ import (
 func TestConnectionsAreReused(t *testing.T) {
 	withPeerInfo := podEndpoint(1)
 	withPeerInfo.Hops[1].Connect.WantsPeerInfo = true
-	withBothHTTPVersions(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{withPeerInfo}}, func(f *fakeNode, h *Host) {
-		if _, ok := h.TryAcquire(message.HTTP11, nil); ok || !h.LastConnected().IsZero() {
-			f.t.Error("a connection before the first request")
-		}
-		for i, fresh := range []bool{true, false, false} {
-			l := f.acquireLease(h, nil)
-			if l.Fresh != fresh || l.Host != h || l.Link.ID != 1 || l.Link.LocalText != internalClientAddress || l.Link.TLS != nil || !l.DialGeneration().isCurrent() {
-				f.t.Errorf("request %d: %+v on %+v", i, l, l.Link)
+	withBothHTTPVersions(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{withPeerInfo}},
+		func(f *fakeNode, h *Host) {
+			if _, ok := h.TryAcquire(message.HTTP11, nil); ok || !h.LastConnected().IsZero() {
+				f.t.Error("a connection before the first request")
 			}
-			if info := l.PeerInfo(); info == nil || info.Baggage != "pod at 10.0.0.1:80" {
-				f.t.Errorf("request %d: the node has told %+v", i, info)
+			for i, fresh := range []bool{true, false, false} {
+				l := f.acquireLease(h, nil)
+				if l.Fresh != fresh || l.Host != h || l.Link.ID != 1 || l.Link.LocalText != internalClientAddress ||
+					l.Link.TLS != nil || !l.DialGeneration().isCurrent() {
+					f.t.Errorf("request %d: %+v on %+v", i, l, l.Link)
+				}
+				if info := l.PeerInfo(); info == nil || info.Baggage != "pod at 10.0.0.1:80" {
+					f.t.Errorf("request %d: the node has told %+v", i, info)
+				}
+				sendAndRelease(l, "/")
+				time.Sleep(time.Second)
 			}
-			sendAndRelease(l, "/")
-			time.Sleep(time.Second)
-		}
-		f.wantConnections(h, "open")
-		if !h.LastConnected().Equal(f.startTime) || h.Stats.ConnectTotal.Load() != 1 || f.cluster.Stats.ConnectionsTotal.Load() != 1 || f.manager.TunnelConns() != 1 {
-			f.t.Errorf("connected at %v, %d times, over %d connections", h.LastConnected(), h.Stats.ConnectTotal.Load(), f.manager.TunnelConns())
-		}
-	})
+			f.wantConnections(h, "open")
+			if !h.LastConnected().Equal(f.startTime) || h.Stats.ConnectTotal.Load() != 1 ||
+				f.cluster.Stats.ConnectionsTotal.Load() != 1 || f.manager.TunnelConns() != 1 {
+				f.t.Errorf("connected at %v, %d times, over %d connections", h.LastConnected(),
+					h.Stats.ConnectTotal.Load(),
+					f.manager.TunnelConns())
+			}
+		})
 }
 
 // The connection that was used last is used next, so that the others run out. One that the endpoint has closed is passed over.
@@ -105,7 +110,8 @@ func TestOnlyShortIdleTimeoutsUseFastSweep(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeNode, _ *Host) {
 		for _, idle := range []time.Duration{0, shortIdleTimeout, shortIdleTimeout + 1, 1} {
 			f.pushConfig(func(c *compiled.Cluster) { c.IdleTimeout = idle })
-			if want := idle == shortIdleTimeout || idle == 1; f.manager.shortIdleClusters[f.cluster] != want || len(f.manager.shortIdleClusters) > 0 != want {
+			if want := idle == shortIdleTimeout || idle == 1; f.manager.shortIdleClusters[f.cluster] != want ||
+				len(f.manager.shortIdleClusters) > 0 != want {
 				f.t.Errorf("idle timeout %v: looked at each second: %v", idle, !want)
 			}
 		}
@@ -222,24 +228,33 @@ func TestAllowsLongLivedAfterTLSChange(t *testing.T) {
 		return []compiled.Hop{{Dial: "10.0.0.1:80"}, {TLS: &compiled.ClientTLS{Key: key}}}
 	}
 	kinds := map[string]func(c *compiled.Cluster, key string){
-		"listed": func(c *compiled.Cluster, key string) { c.Endpoints = []*compiled.Endpoint{{Key: "e", Hops: hops(key)}} },
+		"listed": func(c *compiled.Cluster, key string) {
+			c.Endpoints = []*compiled.Endpoint{{Key: "e", Hops: hops(key)}}
+		},
 		"by address": func(c *compiled.Cluster, key string) {
 			c.OriginalDst = &compiled.OriginalDst{Hops: func(netip.AddrPort) []compiled.Hop { return hops(key) }}
 		},
 		"by name": func(c *compiled.Cluster, key string) {
-			c.DynamicDNS = &compiled.DynamicDNS{Hops: hops(key)[1:], DefaultPort: 80, MaxNames: 1, MaxPendingRequests: 1, Refresh: time.Hour}
+			c.DynamicDNS = &compiled.DynamicDNS{
+				Hops: hops(key)[1:], DefaultPort: 80, MaxNames: 1, MaxPendingRequests: 1, Refresh: time.Hour,
+			}
 		},
 	}
 	for _, c := range []struct {
 		before, after string // the key of the TLS context
 		checks, holds bool
-	}{{"", "", false, true}, {"", "", true, true}, {"", "a", false, false}, {"a", "", false, true}, {"a", "a", false, true}, {"a", "a", true, false}, {"a", "b", false, false}} {
+	}{
+		{"", "", false, true}, {"", "", true, true}, {"", "a", false, false}, {"a", "", false, true},
+		{"a", "a", false, true}, {"a", "a", true, false}, {"a", "b", false, false},
+	} {
 		for kind, set := range kinds {
 			var cfg compiled.Cluster
 			set(&cfg, c.before)
 			withFakeNode(t, cfg, func(f *fakeNode, _ *Host) {
 				pick := func() *Host {
-					h, err := f.cluster.Pick(&PickContext{DynamicHost: "192.0.2.1", OriginalDst: netip.MustParseAddrPort("192.0.2.1:80")})
+					h, err := f.cluster.Pick(&PickContext{
+						DynamicHost: "192.0.2.1", OriginalDst: netip.MustParseAddrPort("192.0.2.1:80"),
+					})
 					if err != nil {
 						f.t.Fatal(err)
 					}
@@ -252,8 +267,10 @@ func TestAllowsLongLivedAfterTLSChange(t *testing.T) {
 				}
 				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
 				now := pick()
-				if gen.AllowsLongLived() != c.holds || !now.DialGeneration().AllowsLongLived() || endpointTLSKey(now.Endpoint().Hops) != c.after || old.closed != (kind != "listed") {
-					f.t.Errorf("%s, %+v: holds %v, the old host is closed: %v", kind, c, gen.AllowsLongLived(), old.closed)
+				if gen.AllowsLongLived() != c.holds || !now.DialGeneration().AllowsLongLived() ||
+					endpointTLSKey(now.Endpoint().Hops) != c.after || old.closed != (kind != "listed") {
+					f.t.Errorf("%s, %+v: holds %v, the old host is closed: %v", kind, c,
+						gen.AllowsLongLived(), old.closed)
 				}
 			})
 		}
@@ -270,7 +287,9 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 			f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = []*compiled.Endpoint{podEndpoint(2)} })
 		},
 		"pruned": func(f *fakeNode) {
-			f.manager.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"other": {Name: "other", Endpoints: makeEndpoints(1)}}})
+			f.manager.Update(&compiled.Config{
+				Clusters: map[string]*compiled.Cluster{"other": {Name: "other", Endpoints: makeEndpoints(1)}},
+			})
 			if f.manager.Prune(); len(f.manager.All()) != 1 || len(f.manager.Get("other").Hosts()) != 1 {
 				f.t.Errorf("clusters %v", f.manager.All())
 			}
@@ -300,21 +319,34 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 
 // The addresses that clients ask for are forgotten when they have had neither a request nor a connection for a minute.
 func TestUnusedOriginalDstHostsExpire(t *testing.T) {
-	to := &compiled.OriginalDst{Hops: func(netip.AddrPort) []compiled.Hop { return podEndpoint(1).Hops }, DisplayName: func(a netip.AddrPort) string { return "via/" + a.String() }}
+	to := &compiled.OriginalDst{
+		Hops:        func(netip.AddrPort) []compiled.Hop { return podEndpoint(1).Hops },
+		DisplayName: func(a netip.AddrPort) string { return "via/" + a.String() },
+	}
 	for _, c := range []struct {
 		name  string
 		do    func(*fakeNode, *Host)
 		stays time.Duration
 	}{
 		{"a session", func(f *fakeNode, h *Host) { _, _ = h.Connect(context.Background(), nil) }, 70 * time.Second},
-		{"a connection that has ended", func(f *fakeNode, h *Host) { f.acquireLease(h, nil).Release() }, 70 * time.Second},
-		{"an idle connection", func(f *fakeNode, h *Host) { sendAndRelease(f.acquireLease(h, nil), "/") }, 5 * time.Minute},
-		{"a request", func(_ *fakeNode, h *Host) { h.BeginRequest(); time.AfterFunc(175*time.Second, h.EndRequest) }, 3 * time.Minute},
+		{
+			"a connection that has ended", func(f *fakeNode, h *Host) { f.acquireLease(h, nil).Release() },
+			70 * time.Second,
+		},
+		{
+			"an idle connection", func(f *fakeNode, h *Host) { sendAndRelease(f.acquireLease(h, nil), "/") },
+			5 * time.Minute,
+		},
+		{
+			"a request", func(_ *fakeNode, h *Host) { h.BeginRequest(); time.AfterFunc(175*time.Second, h.EndRequest) },
+			3 * time.Minute,
+		},
 	} {
 		withFakeNode(t, compiled.Cluster{OriginalDst: to, IdleTimeout: 5 * time.Minute}, func(f *fakeNode, _ *Host) {
 			pick := &PickContext{OriginalDst: netip.MustParseAddrPort("10.0.0.1:80")}
 			h, _ := f.cluster.Pick(pick)
-			if e := h.Endpoint(); h.DisplayName() != "via/10.0.0.1:80" || e.Address != pick.OriginalDst || e.Weight != 1 {
+			if e := h.Endpoint(); h.DisplayName() != "via/10.0.0.1:80" ||
+				e.Address != pick.OriginalDst || e.Weight != 1 {
 				f.t.Errorf("%+v", e)
 			}
 			c.do(f, h)
@@ -341,15 +373,16 @@ func TestOldestBoundConnectionIsEvicted(t *testing.T) {
 		f.wantConnections(h, append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleBoundConns)...)...)
 		f.wantRequestOnConn(h, name(2), "2")
 	})
-	withFakeNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}}, func(f *fakeNode, h *Host) {
-		f.wantRequestOnConn(h, name(1), "1")
-		busy := f.acquireLease(h, name(2))
-		f.wantConnections(h, "closed at 0s", "open")
-		if _, err := h.Acquire(context.Background(), message.HTTP11, name(3)); !errors.Is(err, ErrOverflow) {
-			f.t.Errorf("when the only one is busy: %v", err)
-		}
-		busy.Release()
-	})
+	withFakeNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
+		func(f *fakeNode, h *Host) {
+			f.wantRequestOnConn(h, name(1), "1")
+			busy := f.acquireLease(h, name(2))
+			f.wantConnections(h, "closed at 0s", "open")
+			if _, err := h.Acquire(context.Background(), message.HTTP11, name(3)); !errors.Is(err, ErrOverflow) {
+				f.t.Errorf("when the only one is busy: %v", err)
+			}
+			busy.Release()
+		})
 	withFakeNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeNode, h *Host) {
 		for i := 1; i < maxIdleBoundConns; i++ {
 			go sendAndRelease(f.acquireLease(h, name(i)), "/slow")
@@ -378,7 +411,9 @@ func TestResponseHeaderLimits(t *testing.T) {
 
 func TestUpstreamHTTPVersion(t *testing.T) {
 	one, two := message.HTTP11, message.HTTP2
-	for protocol, want := range map[compiled.Protocol][2]message.Version{compiled.UpstreamHTTP1: {one, one}, compiled.UpstreamHTTP2: {two, two}, compiled.UseDownstream: {one, two}} {
+	for protocol, want := range map[compiled.Protocol][2]message.Version{
+		compiled.UpstreamHTTP1: {one, one}, compiled.UpstreamHTTP2: {two, two}, compiled.UseDownstream: {one, two},
+	} {
 		withFakeNode(t, compiled.Cluster{Protocol: protocol}, func(f *fakeNode, h *Host) {
 			for i, client := range []message.Version{one, two} {
 				l, err := h.Acquire(context.Background(), client, nil)

@@ -94,7 +94,9 @@ func (c *Cluster) pickOriginalDst(v *clusterSnapshot, p *PickContext) (*Host, er
 		display = o.DisplayName(dst)
 	}
 	h := &Host{cluster: c, Key: dst.String()}
-	h.setEndpoint(&compiled.Endpoint{Key: h.Key, DisplayName: display, Address: dst, Weight: 1, Hops: o.Hops(dst)}, false)
+	h.setEndpoint(&compiled.Endpoint{
+		Key: h.Key, DisplayName: display, Address: dst, Weight: 1, Hops: o.Hops(dst),
+	}, false)
 	got, _ := v.originalDstHosts.LoadOrStore(dst, h)
 	return got.(*Host), nil
 }
@@ -150,7 +152,8 @@ func (c *Cluster) pickByPolicy(v *clusterSnapshot, p *PickContext, attempt int) 
 	if len(l.hosts) == 1 {
 		return l.hosts[0]
 	}
-	if lb := &v.cfg.LB; lb.Policy != compiled.RoundRobin && lb.Policy != compiled.Random && lb.Policy != compiled.ClientSideWRR {
+	if lb := &v.cfg.LB; lb.Policy != compiled.RoundRobin && lb.Policy != compiled.Random &&
+		lb.Policy != compiled.ClientSideWRR {
 		return l.pickLeastRequest(lb, &c.pickCounter)
 	}
 	h := c.pickFrom(v, l)

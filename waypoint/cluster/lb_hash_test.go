@@ -55,7 +55,9 @@ func TestConsistentHashing(t *testing.T) {
 					t.Errorf("%s gets %.2f of the hashes", h.Key, s)
 				}
 			}
-			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(6), LB: lb}}})
+			m.Update(&compiled.Config{
+				Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(6), LB: lb}},
+			})
 			moved, strayed := 0, 0
 			for hash, k := range pickByHashes(t, c, 5000) {
 				if k != before[hash] {
@@ -74,7 +76,10 @@ func TestConsistentHashing(t *testing.T) {
 
 func TestHashingFollowsWeightAndHealth(t *testing.T) {
 	for name, lb := range hashPolicies {
-		eps := []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 3, 0, 0), newTestEndpoint("10.0.0.3:80", 4, 0, compiled.Unhealthy)}
+		eps := []*compiled.Endpoint{
+			newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 3, 0, 0),
+			newTestEndpoint("10.0.0.3:80", 4, 0, compiled.Unhealthy),
+		}
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: eps, LB: lb})
 		shares := map[string]float64{}
 		for _, k := range pickByHashes(t, c, 20000) {
@@ -113,7 +118,9 @@ func TestHashingRetriesAndWithoutHash(t *testing.T) {
 
 // The places that Envoy gives hosts: xxHash64 of "address_index" on the ring, hash modulo size in the table.
 func TestHashRingLookup(t *testing.T) {
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(2), LB: compiled.LBConfig{Policy: compiled.RingHash, MinRingSize: 4}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: makeEndpoints(2), LB: compiled.LBConfig{Policy: compiled.RingHash, MinRingSize: 4},
+	})
 	r, ok := c.snapshot.Load().levels[0].hashTable().(hashRing)
 	if !ok || len(r) != 4 {
 		t.Fatalf("a ring of %d points, want 4", len(r))
@@ -143,11 +150,14 @@ func TestLocalityWeights(t *testing.T) {
 		return e
 	}
 	up, down := compiled.Healthy, compiled.Unhealthy
-	for _, policy := range []compiled.LBPolicy{compiled.Random, compiled.LeastRequest, compiled.RoundRobin, compiled.RingHash, compiled.Maglev} {
+	for _, policy := range []compiled.LBPolicy{
+		compiled.Random, compiled.LeastRequest, compiled.RoundRobin, compiled.RingHash, compiled.Maglev,
+	} {
 		lb := compiled.LBConfig{Policy: policy, LocalityWeighted: true, MinRingSize: 1024, MaglevTableSize: 65537}
 		// Three hosts to one, and yet each locality gets its weight.
 		_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
-			in("10.0.0.1:80", "a", 25, up), in("10.0.0.2:80", "a", 25, up), in("10.0.0.3:80", "a", 25, up), in("10.0.1.1:80", "b", 75, up), in("10.0.2.1:80", "c", 0, up)}})
+			in("10.0.0.1:80", "a", 25, up), in("10.0.0.2:80", "a", 25, up), in("10.0.0.3:80", "a", 25, up),
+			in("10.0.1.1:80", "b", 75, up), in("10.0.2.1:80", "c", 0, up)}})
 		s := pickShares(t, c, 12000)
 		if !approxEqual(s["10.0.1.1:80"], 0.75) || s["10.0.2.1:80"] != 0 {
 			t.Errorf("policy %d: weights 25 and 75: %v", policy, s)
@@ -161,7 +171,9 @@ func TestLocalityWeights(t *testing.T) {
 		t.Errorf("half of b is down: %v", s)
 	}
 	// No locality has a weight: as if there were none.
-	_, c = newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{in("10.0.0.1:80", "a", 0, up), in("10.0.1.1:80", "b", 0, up)}})
+	_, c = newSingleCluster(t, &compiled.Cluster{
+		LB: lb, Endpoints: []*compiled.Endpoint{in("10.0.0.1:80", "a", 0, up), in("10.0.1.1:80", "b", 0, up)},
+	})
 	if s := pickShares(t, c, 12000); !approxEqual(s["10.0.0.1:80"], 0.5) {
 		t.Errorf("no weights: %v", s)
 	}

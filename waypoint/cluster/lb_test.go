@@ -47,7 +47,10 @@ func TestPriorityTrafficShares(t *testing.T) {
 		{"-- +", 50, "map[1:100]"},
 	} {
 		for _, policy := range []compiled.LBPolicy{compiled.RingHash, compiled.Maglev} {
-			_, cluster := newSingleCluster(t, &compiled.Cluster{Endpoints: endpointsFromLayout(c.priorities), LB: compiled.LBConfig{Policy: policy, MaglevTableSize: 7, PanicThreshold: c.threshold}})
+			_, cluster := newSingleCluster(t, &compiled.Cluster{
+				Endpoints: endpointsFromLayout(c.priorities),
+				LB:        compiled.LBConfig{Policy: policy, MaglevTableSize: 7, PanicThreshold: c.threshold},
+			})
 			got, none := map[uint32]int{}, uint64(0)
 			for hash := range uint64(100) {
 				if h, err := cluster.Pick(&PickContext{Hash: 700 + hash, HasHash: true}); err == nil {
@@ -88,8 +91,16 @@ func TestRoundRobinOrder(t *testing.T) {
 		{"an address that comes twice counts once", append(makeEndpoints(2), makeEndpoints(1)...), robin, "21212121"},
 		{"at the threshold of panic", endpointsFromLayout("++--"), panics(50), "21212121"},
 		{"below it", endpointsFromLayout("++--"), panics(50.1), "23412341"},
-		{"by weight", []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 2, 0, 0), newTestEndpoint("10.0.0.2:80", 6, 0, 0)}, robin, "22212221"},
-		{"by load, without reports", makeEndpoints(4), compiled.LBConfig{Policy: compiled.ClientSideWRR, LoadReports: &compiled.LoadReportConfig{}}, "23412341"},
+		{
+			"by weight", []*compiled.Endpoint{
+				newTestEndpoint("10.0.0.1:80", 2, 0, 0), newTestEndpoint("10.0.0.2:80", 6, 0, 0),
+			}, robin, "22212221",
+		},
+		{
+			"by load, without reports", makeEndpoints(4), compiled.LBConfig{
+				Policy: compiled.ClientSideWRR, LoadReports: &compiled.LoadReportConfig{},
+			}, "23412341",
+		},
 	} {
 		_, cluster := newSingleCluster(t, &compiled.Cluster{Endpoints: c.endpoints, LB: c.lb})
 		if got := pickSequence(cluster, 8, PickContext{}); got != c.want {
@@ -111,9 +122,10 @@ func TestLeastRequestByWeight(t *testing.T) {
 		weight, active int     // of the second host; the first has weight 1 and one request
 		want           float64 // fraction of the picks that the second host gets
 	}{{1, 0, 1}, {1, 2, 0}, {3, 1, 0.75}, {19, 1, 0.95}, {2, 3, 0.5}, {3, 0, 6.0 / 7}, {2, 35, 0.1}} {
-		_, cluster := newSingleCluster(t, &compiled.Cluster{LB: compiled.LBConfig{ChoiceCount: 200}, Endpoints: []*compiled.Endpoint{
-			newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", uint32(c.weight), 0, 0),
-		}})
+		_, cluster := newSingleCluster(t,
+			&compiled.Cluster{LB: compiled.LBConfig{ChoiceCount: 200}, Endpoints: []*compiled.Endpoint{
+				newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", uint32(c.weight), 0, 0),
+			}})
 		cluster.Hosts()[0].active.Store(1)
 		cluster.Hosts()[1].active.Store(int64(c.active))
 		got := float64(strings.Count(pickSequence(cluster, 400, PickContext{}), "2")) / 400
@@ -149,7 +161,11 @@ func TestLocalityTrafficShares(t *testing.T) {
 		all[i].Locality.Zone, all[i].LocalityWeight = string(zone), uint32(zone-'a'+1)
 	}
 	all[1].Weight = 3
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: all, LB: compiled.LBConfig{Policy: compiled.ClientSideWRR, LoadReports: &compiled.LoadReportConfig{}, LocalityWeighted: true}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: all, LB: compiled.LBConfig{
+			Policy: compiled.ClientSideWRR, LoadReports: &compiled.LoadReportConfig{}, LocalityWeighted: true,
+		},
+	})
 	l := &c.snapshot.Load().levels[0]
 	got := ""
 	for _, p := range l.hashShares() {
@@ -159,7 +175,8 @@ func TestLocalityTrafficShares(t *testing.T) {
 		t.Errorf("in a table: %s", got)
 	}
 	const stays = 1.4 * 4 / 6 // in the first priority
-	if s := pickShares(t, c, 12000); !approxEqual(s["10.0.0.3:80"], stays*1.4/5.4) || !approxEqual(s["10.0.0.5:80"], stays*3/5.4) || !approxEqual(s["10.0.0.1:80"], stays*0.5/5.4) {
+	if s := pickShares(t, c, 12000); !approxEqual(s["10.0.0.3:80"], stays*1.4/5.4) ||
+		!approxEqual(s["10.0.0.5:80"], stays*3/5.4) || !approxEqual(s["10.0.0.1:80"], stays*0.5/5.4) {
 		t.Errorf("by turns: %v", s)
 	}
 }
@@ -208,7 +225,8 @@ func TestHashTablesMatchEnvoy(t *testing.T) {
 			t.Errorf("a ring of at least %d has %d points", size, n)
 		}
 	}
-	if len(newHashRing(hosts(1), 0)) != 1 || newHashRing(nil, 4).hostFor(0, 0) != nil || newMaglevTable(nil, 7).hostFor(0, 0) != nil {
+	if len(newHashRing(hosts(1), 0)) != 1 || newHashRing(nil, 4).hostFor(0, 0) != nil ||
+		newMaglevTable(nil, 7).hostFor(0, 0) != nil {
 		t.Error("tables of one host, or of none")
 	}
 	for size, want := range map[uint64]uint64{0: 65537, 1: 65537, 2: 2, 8: 11, 1 << 40: maxMaglevSize} {
@@ -262,7 +280,8 @@ func TestEjectionLifecycle(t *testing.T) {
 			}
 			return d
 		}
-		if first, again := fail(a), fail(a); !first || !again || fail(b) || c.Stats.Ejections.Load() != 1 || c.Stats.EjectionsOverflow.Load() != 1 {
+		if first, again := fail(a), fail(a); !first || !again || fail(b) || c.Stats.Ejections.Load() != 1 ||
+			c.Stats.EjectionsOverflow.Load() != 1 {
 			t.Error("not one of four, once")
 		}
 		if m.Update(fourHostConfig(o)); fail(b) {
@@ -292,7 +311,9 @@ func TestEjectionLifecycle(t *testing.T) {
 		if m.Update(fourHostConfig(o)); !fail(a) || out(a) != 30*time.Second || !fail(b) {
 			t.Error("outlier detection does not begin anew when it comes again")
 		}
-		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Endpoints: makeEndpoints(6)[2:], Outlier: o}}})
+		m.Update(&compiled.Config{
+			Clusters: map[string]*compiled.Cluster{"c": {Endpoints: makeEndpoints(6)[2:], Outlier: o}},
+		})
 		if fail(a) || !fail(c.Hosts()[0]) {
 			t.Error("hosts that have gone take a place")
 		}
@@ -322,9 +343,13 @@ func TestSuccessResetsGatewayErrorCount(t *testing.T) {
 // Each interval counts by itself, and so do answers and connections. Hosts that are out, or have had no request, are nobody to compare with.
 func TestFailurePercentageIsPerInterval(t *testing.T) {
 	o := testOutlierConfig()
-	o.Consecutive5xx, o.ConsecutiveLocalOriginFailure, o.SplitLocalOrigin, o.MaxEjectionPercent, o.BaseEjectionTime = 0, 0, true, 100, time.Hour
+	o.Consecutive5xx, o.ConsecutiveLocalOriginFailure, o.SplitLocalOrigin, o.MaxEjectionPercent, o.BaseEjectionTime = 0,
+		0, true, 100, time.Hour
 	o.FailurePercentage = &compiled.FailurePercentage{Threshold: 50, MinHosts: 2, Enforce: 100, EnforceLocal: 100}
-	outcomes := map[rune]Outcome{'a': Succeeded, 'E': ServerError, 'G': GatewayError, 'c': Connected, 's': SessionConnected, 'F': ConnectFailed, 'T': TimedOut}
+	outcomes := map[rune]Outcome{
+		'a': Succeeded, 'E': ServerError, 'G': GatewayError, 'c': Connected, 's': SessionConnected,
+		'F': ConnectFailed, 'T': TimedOut,
+	}
 	for intervals, want := range map[string]string{
 		"aaE aaE aaE aaE | aaE aE aG a": ".ee.",
 		"ccF csT cF sT":                 "..ee",
@@ -364,7 +389,8 @@ func TestLevelsRebuildAfterEachEjectionBatch(t *testing.T) {
 			reportOutcomes(h, ServerError, ServerError, ServerError)
 			before := c.snapshot.Load().levels[0].healthy
 			time.Sleep(levelRebuildDelay)
-			if synctest.Wait(); before != largeClusterSize-i || c.snapshot.Load().levels[0].healthy != largeClusterSize-i-1 || c.pendingEjections.Load() != 0 {
+			if synctest.Wait(); before != largeClusterSize-i ||
+				c.snapshot.Load().levels[0].healthy != largeClusterSize-i-1 || c.pendingEjections.Load() != 0 {
 				t.Errorf("wave %d: %d are healthy, then %d", i, before, c.snapshot.Load().levels[0].healthy)
 			}
 		}
@@ -375,10 +401,15 @@ func TestLevelsRebuildAfterEachEjectionBatch(t *testing.T) {
 func TestUpdateOnlyLeavesOtherClusters(t *testing.T) {
 	m, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1)})
 	before, view := m.All(), c.snapshot.Load()
-	next := &compiled.Config{Clusters: map[string]*compiled.Cluster{"c": c.Config(), "a": {Endpoints: makeEndpoints(2)}, "b": {Endpoints: makeEndpoints(3)}}}
+	next := &compiled.Config{
+		Clusters: map[string]*compiled.Cluster{
+			"c": c.Config(), "a": {Endpoints: makeEndpoints(2)}, "b": {Endpoints: makeEndpoints(3)},
+		},
+	}
 	m.UpdateOnly(next, slices.Values([]string{"gone", "a", "b", "c"}))
 	m.Prune()
-	if len(before) != 1 || len(m.All()) != 3 || m.Get("c") != c || c.snapshot.Load() != view || len(m.Get("a").Hosts()) != 2 || len(m.Get("b").Hosts()) != 3 {
+	if len(before) != 1 || len(m.All()) != 3 || m.Get("c") != c || c.snapshot.Load() != view ||
+		len(m.Get("a").Hosts()) != 2 || len(m.Get("b").Hosts()) != 3 {
 		t.Errorf("%v, then %v", before, m.All())
 	}
 }

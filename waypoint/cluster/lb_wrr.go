@@ -80,7 +80,8 @@ type loadWeights struct {
 // scheduler of gRPC's weighted_round_robin, gRFC A58.)
 func (l *hostSet) pickByLoad(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
 	now := time.Now().UnixNano()
-	if due := l.loadWeights.nextUpdateAt.Load(); now >= due && l.loadWeights.nextUpdateAt.CompareAndSwap(due, now+int64(cfg.Update)) {
+	if due := l.loadWeights.nextUpdateAt.Load(); now >= due &&
+		l.loadWeights.nextUpdateAt.CompareAndSwap(due, now+int64(cfg.Update)) {
 		l.loadWeights.weights.Store(computeLoadWeights(l.hosts, now, cfg))
 	}
 	weights := l.loadWeights.weights.Load()

@@ -43,7 +43,10 @@ func TestLoadReportFormats(t *testing.T) {
 		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5, rps_fractional=100", 200},
 		{"endpoint-load-metrics", "TEXT cpu_utilization:0.5,rps_fractional:100,eps:25", 100}, // 0.5 + 2 × 25/100
 		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5,application_utilization=0.8,rps_fractional=100", 125},
-		{"endpoint-load-metrics", "TEXT application_utilization=0.8,named_metrics.queue=0.1,mem_utilization=0.4,rps_fractional=100", 250},
+		{
+			"endpoint-load-metrics",
+			"TEXT application_utilization=0.8,named_metrics.queue=0.1,mem_utilization=0.4,rps_fractional=100", 250,
+		},
 		{"endpoint-load-metrics", "TEXT cpu_utilization=0.9,rps_fractional=0.1", 1},
 		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5", 0}, // no rate
 		{"endpoint-load-metrics", "TEXT rps_fractional=100", 0},  // no utilisation
@@ -53,7 +56,9 @@ func TestLoadReportFormats(t *testing.T) {
 		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5,rps_fractional=100,disk=1", 0},
 		{"endpoint-load-metrics", "cpu_utilization=0.5,rps_fractional=100", 0},
 	} {
-		_, cluster := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1), LB: compiled.LBConfig{Policy: compiled.ClientSideWRR, LoadReports: cfg}})
+		_, cluster := newSingleCluster(t, &compiled.Cluster{
+			Endpoints: makeEndpoints(1), LB: compiled.LBConfig{Policy: compiled.ClientSideWRR, LoadReports: cfg},
+		})
 		h := cluster.Hosts()[0]
 		if !h.RecordLoadReport(makeHeaders(c.name, c.value)) {
 			t.Errorf("%s: %s: not seen", c.name, c.value)
@@ -70,9 +75,13 @@ func TestPicksFollowLoadReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewManager(Options{})
 		defer m.Close()
-		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(4), LB: compiled.LBConfig{
-			Policy: compiled.ClientSideWRR, LoadReports: &compiled.LoadReportConfig{Blackout: 10 * time.Second, Expiration: 3 * time.Minute, Update: time.Second},
-		}}}})
+		m.Update(&compiled.Config{
+			Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(4), LB: compiled.LBConfig{
+				Policy: compiled.ClientSideWRR, LoadReports: &compiled.LoadReportConfig{
+					Blackout: 10 * time.Second, Expiration: 3 * time.Minute, Update: time.Second,
+				},
+			}}},
+		})
 		c := m.Get("c")
 		shares := func(when string, want ...float64) {
 			t.Helper()
@@ -85,7 +94,8 @@ func TestPicksFollowLoadReports(t *testing.T) {
 		}
 		reports := func() {
 			for i, report := range []string{"0.1", "0.2", "0.4"} { // weights 1000, 500, 250; the fourth says nothing
-				c.Hosts()[i].RecordLoadReport(makeHeaders("endpoint-load-metrics", "TEXT rps_fractional=100,cpu_utilization="+report))
+				c.Hosts()[i].RecordLoadReport(makeHeaders("endpoint-load-metrics",
+					"TEXT rps_fractional=100,cpu_utilization="+report))
 			}
 		}
 		shares("at first", 0.25, 0.25, 0.25, 0.25)
@@ -104,9 +114,15 @@ func TestPicksFollowLoadReports(t *testing.T) {
 
 // What takes turns is spread evenly: of four equal hosts and one with twice their weight, none waits for longer than it must.
 func TestLoadBasedPicksAreSpreadEvenly(t *testing.T) {
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(5), LB: compiled.LBConfig{Policy: compiled.ClientSideWRR, LoadReports: &compiled.LoadReportConfig{Expiration: time.Hour, Update: time.Hour}}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: makeEndpoints(5), LB: compiled.LBConfig{
+			Policy:      compiled.ClientSideWRR,
+			LoadReports: &compiled.LoadReportConfig{Expiration: time.Hour, Update: time.Hour},
+		},
+	})
 	for i, report := range []string{"0.1", "0.2", "0.2", "0.2", "0.2"} {
-		c.Hosts()[i].RecordLoadReport(makeHeaders("endpoint-load-metrics", "TEXT rps_fractional=100,cpu_utilization="+report))
+		c.Hosts()[i].RecordLoadReport(makeHeaders("endpoint-load-metrics",
+			"TEXT rps_fractional=100,cpu_utilization="+report))
 	}
 	last := map[*Host]int{}
 	for i := range 6000 {
@@ -126,7 +142,8 @@ func TestLoadBasedPicksAreSpreadEvenly(t *testing.T) {
 
 func TestLoadReportsIgnoredByOtherPolicies(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1)})
-	if c.Hosts()[0].RecordLoadReport(makeHeaders("endpoint-load-metrics", "TEXT rps_fractional=100,cpu_utilization=1")) {
+	if c.Hosts()[0].RecordLoadReport(makeHeaders("endpoint-load-metrics",
+		"TEXT rps_fractional=100,cpu_utilization=1")) {
 		t.Error("a report is read that nobody needs")
 	}
 }

@@ -220,8 +220,10 @@ func (r *livenessLog) logChange(h *Host, s Liveness) {
 	case s == Responsive:
 		r.manager.opts.Logger.Info("endpoint is responding again", args...)
 	case h.Avoided():
-		r.manager.opts.Logger.Warn("endpoint is unresponsive; sending requests to other endpoints until it recovers", append(args, "because_it", s.String())...)
+		r.manager.opts.Logger.Warn("endpoint is unresponsive; sending requests to other endpoints until it recovers",
+			append(args, "because_it", s.String())...)
 	default:
-		r.manager.opts.Logger.Warn("endpoint is unresponsive but still receives requests: no other endpoint is available, or the configuration requires it", append(args, "because_it", s.String())...)
+		r.manager.opts.Logger.Warn("endpoint is unresponsive but still receives requests: no other endpoint is "+
+			"available, or the configuration requires it", append(args, "because_it", s.String())...)
 	}
 }

@@ -201,7 +201,8 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 	case was == Unresponsive:
 		s.probe.tick(h)
 		return was
-	case len(v.hosts) > 1 && v.cfg.LB.Policy != compiled.RingHash && v.cfg.LB.Policy != compiled.Maglev && c.isUnresponsive(h):
+	case len(v.hosts) > 1 && v.cfg.LB.Policy != compiled.RingHash && v.cfg.LB.Policy != compiled.Maglev &&
+		c.isUnresponsive(h):
 		return Unresponsive
 	}
 	return Responsive

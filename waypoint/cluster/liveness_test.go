@@ -79,7 +79,9 @@ func withFakePods(t *testing.T, cfg *compiled.Cluster, f func(p *fakePods, c *Cl
 	synctest.Test(t, func(*testing.T) {
 		p := &fakePods{modes: map[string]*atomic.Int32{}, dialCounts: map[string]*atomic.Int32{}}
 		cfg.Name, cfg.Endpoints, cfg.ConnectTimeout = "c", makeEndpoints(4), 10*time.Second
-		cfg.CircuitBreakers = compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited}
+		cfg.CircuitBreakers = compiled.CircuitBreakers{
+			MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited,
+		}
 		for _, e := range cfg.Endpoints {
 			p.modes[e.Key], p.dialCounts[e.Key] = &atomic.Int32{}, &atomic.Int32{}
 		}
@@ -155,7 +157,8 @@ func generateLoad(c *Cluster, duration, every time.Duration, path string) (serve
 // back within ten seconds when it answers.
 func TestDownEndpointsAreAvoided(t *testing.T) {
 	for name, modes := range map[string][]podMode{
-		"a dead node": {podDead}, "two dead nodes": {podDead, podDead}, "a process that hangs": {podFrozen}, "two that hang": {podFrozen, podFrozen}, "one of each": {podDead, podFrozen},
+		"a dead node": {podDead}, "two dead nodes": {podDead, podDead}, "a process that hangs": {podFrozen},
+		"two that hang": {podFrozen, podFrozen}, "one of each": {podDead, podFrozen},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFakePods(t, &compiled.Cluster{}, func(p *fakePods, c *Cluster) {
@@ -168,7 +171,8 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 				generateLoad(c, 2*time.Second, 5*time.Millisecond, "/")
 				t.Logf("clients of the first two seconds were done after %v", time.Since(begin))
 				for i, h := range hosts {
-					if want := map[podMode]Liveness{podDead: Unreachable, podFrozen: Unresponsive}[modes[i]]; h.Liveness() != want || !h.Avoided() {
+					if want := map[podMode]Liveness{podDead: Unreachable,
+						podFrozen: Unresponsive}[modes[i]]; h.Liveness() != want || !h.Avoided() {
 						t.Errorf("%s: %v, avoided %v, want: %v", h.Key, h.Liveness(), h.Avoided(), want)
 					}
 					p.dialCounts[h.Key].Store(0)
@@ -237,7 +241,9 @@ func TestSlowResponsesDoNotMarkHostDown(t *testing.T) {
 					case <-done:
 						return
 					case <-time.After(100 * time.Millisecond):
-						if i := slices.IndexFunc(c.Hosts(), func(h *Host) bool { return h.Liveness() != Responsive }); i >= 0 {
+						if i := slices.IndexFunc(c.Hosts(), func(h *Host) bool {
+							return h.Liveness() != Responsive
+						}); i >= 0 {
 							t.Fatalf("taken for silent: %v", c.Hosts()[i].Liveness())
 						}
 					}

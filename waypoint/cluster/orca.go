@@ -84,7 +84,8 @@ func setLoadMetric(r *orcav3.OrcaLoadReport, name string, value float64) bool {
 	case f == nil, kind == "request_cost", f.IsMap() != inMap, inMap && key == "":
 		return false
 	case inMap:
-		r.ProtoReflect().Mutable(f).Map().Set(protoreflect.ValueOfString(key).MapKey(), protoreflect.ValueOfFloat64(value))
+		r.ProtoReflect().Mutable(f).Map().Set(protoreflect.ValueOfString(key).MapKey(),
+			protoreflect.ValueOfFloat64(value))
 	case f.Kind() == protoreflect.DoubleKind:
 		r.ProtoReflect().Set(f, protoreflect.ValueOfFloat64(value))
 	default:

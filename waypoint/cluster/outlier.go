@@ -285,7 +285,8 @@ func (h *Host) countOutcome(o Outcome) {
 // ejectByPercentage looks back at an interval, and tells whether there were any requests in it. changed is set when a host is ejected.
 func (c *Cluster) ejectByPercentage(v *clusterSnapshot, hosts []*Host, changed *bool) (busy bool) {
 	cfg := v.cfg.Outlier.FailurePercentage
-	responses, attempts := func(o *outlierState) *outcomeCounts { return &o.responses }, func(o *outlierState) *outcomeCounts { return &o.connectAttempts }
+	responses, attempts := func(o *outlierState) *outcomeCounts { return &o.responses },
+		func(o *outlierState) *outcomeCounts { return &o.connectAttempts }
 	for _, kind := range []struct {
 		of      func(*outlierState) *outcomeCounts
 		enforce uint32

@@ -29,8 +29,14 @@ func TestFailurePercentage(t *testing.T) {
 			m := NewManager(Options{})
 			defer m.Close()
 			o := testOutlierConfig()
-			o.FailurePercentage = &compiled.FailurePercentage{Threshold: tt.threshold, MinRequests: 50, MinHosts: 5, Enforce: tt.enforce}
-			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(tt.hosts), Outlier: o}}})
+			o.FailurePercentage = &compiled.FailurePercentage{
+				Threshold: tt.threshold, MinRequests: 50, MinHosts: 5, Enforce: tt.enforce,
+			}
+			m.Update(&compiled.Config{
+				Clusters: map[string]*compiled.Cluster{
+					"c": {Name: "c", Endpoints: makeEndpoints(tt.hosts), Outlier: o},
+				},
+			})
 			c := m.Get("c")
 			for i, h := range c.Hosts() {
 				for k := range tt.requests {
@@ -71,7 +77,9 @@ func TestLocalOriginFailurePercentage(t *testing.T) {
 		defer m.Close()
 		o := testOutlierConfig()
 		o.SplitLocalOrigin, o.EnforceLocalOrigin = true, 0
-		o.FailurePercentage = &compiled.FailurePercentage{Threshold: 85, MinRequests: 10, MinHosts: 4, EnforceLocal: 100}
+		o.FailurePercentage = &compiled.FailurePercentage{
+			Threshold: 85, MinRequests: 10, MinHosts: 4, EnforceLocal: 100,
+		}
 		m.Update(fourHostConfig(o))
 		c := m.Get("c")
 		for _, h := range c.Hosts() {

@@ -10,8 +10,10 @@ import (
 
 func testOutlierConfig() *compiled.OutlierDetection {
 	return &compiled.OutlierDetection{
-		Consecutive5xx: 3, EnforceConsecutive5xx: 100, ConsecutiveGatewayFailure: 2, ConsecutiveLocalOriginFailure: 2, EnforceLocalOrigin: 100,
-		Interval: 10 * time.Second, BaseEjectionTime: 30 * time.Second, MaxEjectionTime: 70 * time.Second, MaxEjectionPercent: 50,
+		Consecutive5xx: 3, EnforceConsecutive5xx: 100, ConsecutiveGatewayFailure: 2, ConsecutiveLocalOriginFailure: 2,
+		EnforceLocalOrigin: 100,
+		Interval:           10 * time.Second, BaseEjectionTime: 30 * time.Second, MaxEjectionTime: 70 * time.Second,
+		MaxEjectionPercent: 50,
 	}
 }
 
@@ -27,7 +29,9 @@ func withFourHostCluster(t *testing.T, o *compiled.OutlierDetection, f func(m *M
 }
 
 func fourHostConfig(o *compiled.OutlierDetection) *compiled.Config {
-	return &compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(4), Outlier: o}}}
+	return &compiled.Config{
+		Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(4), Outlier: o}},
+	}
 }
 
 func reportOutcomes(h *Host, outcomes ...Outcome) {
@@ -47,12 +51,24 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 		want     bool
 	}{
 		{"three in a row", testOutlierConfig(), []Outcome{ServerError, GatewayError, ServerError}, true},
-		{"two, and a good one, and two", testOutlierConfig(), []Outcome{ServerError, ServerError, Succeeded, ServerError, ServerError}, false},
+		{
+			"two, and a good one, and two", testOutlierConfig(),
+			[]Outcome{ServerError, ServerError, Succeeded, ServerError, ServerError}, false,
+		},
 		{"failures to connect are 503", testOutlierConfig(), []Outcome{ConnectFailed, TimedOut, ServerError}, true},
-		{"a connection is no answer", testOutlierConfig(), []Outcome{ServerError, Connected, ServerError, Connected, ServerError}, true},
-		{"a session is one", testOutlierConfig(), []Outcome{ConnectFailed, ConnectFailed, SessionConnected, ConnectFailed}, false},
+		{
+			"a connection is no answer", testOutlierConfig(),
+			[]Outcome{ServerError, Connected, ServerError, Connected, ServerError}, true,
+		},
+		{
+			"a session is one", testOutlierConfig(),
+			[]Outcome{ConnectFailed, ConnectFailed, SessionConnected, ConnectFailed}, false,
+		},
 		{"gateway errors alone", gateway, []Outcome{GatewayError, TimedOut}, true},
-		{"gateway errors, interrupted", gateway, []Outcome{GatewayError, ServerError, GatewayError, ServerError, ServerError}, false},
+		{
+			"gateway errors, interrupted", gateway,
+			[]Outcome{GatewayError, ServerError, GatewayError, ServerError, ServerError}, false,
+		},
 		{"not enforced", gateway, []Outcome{ServerError, ServerError, ServerError, ServerError}, false},
 		{"split: local failures", split, []Outcome{ConnectFailed, Succeeded, TimedOut}, true},
 		{"split: a connection in between", split, []Outcome{ConnectFailed, Connected, TimedOut}, false},
@@ -91,7 +107,8 @@ func TestListedStatusesAreErrors(t *testing.T) {
 }
 
 func TestOutcomeOf(t *testing.T) {
-	for status, want := range map[int]Outcome{200: Succeeded, 404: Succeeded, 499: Succeeded, 500: ServerError, 501: ServerError,
+	for status, want := range map[int]Outcome{200: Succeeded, 404: Succeeded, 499: Succeeded, 500: ServerError,
+		501: ServerError,
 		502: GatewayError, 503: GatewayError, 504: GatewayError, 599: ServerError} {
 		if got := OutcomeOf(status); got != want {
 			t.Errorf("%d: %d", status, got)

@@ -33,19 +33,24 @@ func TestParseTextLoad(t *testing.T) {
 		{"named_metrics.queue=7,named_metrics.other=9", "named_metrics.*=9"},
 		{"utilization.disk=0.9", "utilization.disk=0.9"},
 		{"cpu_utilization", ""}, {"cpu_utilization=much", ""}, {"cpu_utilization=NaN", ""}, {"cpu_utilization=Inf", ""},
-		{"cpu_utilization=0.5,cpu_utilization=0.6", ""}, {"weather=1", ""}, {"named_metrics.=1", ""}, {"cpu_utilization=0.5,weather=1", ""},
+		{"cpu_utilization=0.5,cpu_utilization=0.6", ""}, {"weather=1", ""}, {"named_metrics.=1", ""},
+		{"cpu_utilization=0.5,weather=1", ""},
 	} {
 		r := &orcav3.OrcaLoadReport{}
 		err := parseTextLoad(r, c.text)
 		if (err != nil) != (c.want == "") {
 			t.Errorf("%q: %v", c.text, err)
 		}
-		if field, value, ok := strings.Cut(c.want, "="); ok && fmt.Sprint(maxLoadMetric(r, []string{"none", field})) != value {
+		if field, value, ok := strings.Cut(c.want, "="); ok &&
+			fmt.Sprint(maxLoadMetric(r, []string{"none", field})) != value {
 			t.Errorf("%q: %s is %v", c.text, field, maxLoadMetric(r, []string{field}))
 		}
 	}
 	r := &orcav3.OrcaLoadReport{RequestCost: map[string]float64{"a": 2, "b": 3}}
-	for names, want := range map[string]float64{"request_cost.a": 2, "request_cost.*": 3, "request_cost.a request_cost.b": 3, "request_cost.c": 0, "request_cost": 0} {
+	for names, want := range map[string]float64{
+		"request_cost.a": 2, "request_cost.*": 3, "request_cost.a request_cost.b": 3, "request_cost.c": 0,
+		"request_cost": 0,
+	} {
 		if got := maxLoadMetric(r, strings.Fields(names)); got != want {
 			t.Errorf("%s: %v, want %v", names, got, want)
 		}
@@ -77,8 +82,10 @@ func TestDNSLookupFamily(t *testing.T) {
 		host, want string
 		network    string
 	}{
-		{clusterv3.Cluster_AUTO, "both", v6, "ip"}, {clusterv3.Cluster_AUTO, "old", v4, "ip"}, {clusterv3.Cluster_AUTO, "new", v6, "ip"},
-		{clusterv3.Cluster_V4_PREFERRED, "both", v4, "ip"}, {clusterv3.Cluster_V4_PREFERRED, "old", v4, "ip"}, {clusterv3.Cluster_V4_PREFERRED, "new", v6, "ip"},
+		{clusterv3.Cluster_AUTO, "both", v6, "ip"}, {clusterv3.Cluster_AUTO, "old", v4, "ip"},
+		{clusterv3.Cluster_AUTO, "new", v6, "ip"},
+		{clusterv3.Cluster_V4_PREFERRED, "both", v4, "ip"}, {clusterv3.Cluster_V4_PREFERRED, "old", v4, "ip"},
+		{clusterv3.Cluster_V4_PREFERRED, "new", v6, "ip"},
 		{clusterv3.Cluster_V4_ONLY, "both", v4, "ip4"}, {clusterv3.Cluster_V6_ONLY, "both", v6, "ip6"},
 		{clusterv3.Cluster_ALL, "both", v4 + " " + v6, "ip"},
 	} {
@@ -93,7 +100,8 @@ func TestDNSLookupFamily(t *testing.T) {
 			t.Errorf("family %d of %s: %v, asked for %s, %v", c.family, c.host, got, b.lastNetwork, err)
 		}
 	}
-	if addrs, _, err := lookupAddrs(t.Context(), &dualStackResolver{}, clusterv3.Cluster_AUTO, "none", time.Second); err == nil || addrs != nil {
+	if addrs, _, err := lookupAddrs(t.Context(), &dualStackResolver{}, clusterv3.Cluster_AUTO, "none",
+		time.Second); err == nil || addrs != nil {
 		t.Errorf("%v %v", addrs, err)
 	}
 }
@@ -128,7 +136,8 @@ func TestDNSRefreshDelay(t *testing.T) {
 // The host and the port that a request names: what looks like an address of IPv6 has no port.
 func TestSplitAuthority(t *testing.T) {
 	for authority, want := range map[string][2]string{
-		"Shop.Example": {"shop.example", ""}, "shop.example:80": {"shop.example", "80"}, "shop.example:": {"shop.example", ""}, ":80": {"", "80"}, "": {"", ""},
+		"Shop.Example": {"shop.example", ""}, "shop.example:80": {"shop.example", "80"},
+		"shop.example:": {"shop.example", ""}, ":80": {"", "80"}, "": {"", ""},
 		"[::1]:80": {"::1", "80"}, "[::1]": {"::1", ""}, "::1": {"::1", ""}, "[::1": {"[::1", ""},
 	} {
 		if host, port := splitAuthority(authority); host != want[0] || port != want[1] {
@@ -140,10 +149,16 @@ func TestSplitAuthority(t *testing.T) {
 // A refused connection has Envoy's words, which alerts look for; one on a longer way says which hop failed.
 func TestFailureReason(t *testing.T) {
 	for want, err := range map[string]error{
-		"delayed connect error: Connection refused": &ConnectError{Hop: "dial 10.0.0.1:80", Err: syscall.ECONNREFUSED, singleHop: true},
-		"dial 10.0.0.1:15008: connection refused":   &ConnectError{Hop: "dial 10.0.0.1:15008", Err: syscall.ECONNREFUSED},
-		"TLS: no certificate":                       &ConnectError{Hop: "TLS", Err: errors.New("no certificate"), singleHop: true},
-		"overflow":                                  errors.New("overflow"),
+		"delayed connect error: Connection refused": &ConnectError{
+			Hop: "dial 10.0.0.1:80", Err: syscall.ECONNREFUSED, singleHop: true,
+		},
+		"dial 10.0.0.1:15008: connection refused": &ConnectError{
+			Hop: "dial 10.0.0.1:15008", Err: syscall.ECONNREFUSED,
+		},
+		"TLS: no certificate": &ConnectError{
+			Hop: "TLS", Err: errors.New("no certificate"), singleHop: true,
+		},
+		"overflow": errors.New("overflow"),
 	} {
 		if got := FailureReason(err); got != want {
 			t.Errorf("%q, want %q", got, want)

@@ -57,8 +57,14 @@ func TestDeadConnectionIsReplaced(t *testing.T) {
 		m := NewManager(Options{Dialer: n})
 		defer m.Close()
 		ep := newTestEndpoint("10.0.0.1:80", 1, 0, compiled.Healthy)
-		ep.Hops = []compiled.Hop{{Dial: "10.0.0.1:15008"}, {Connect: &compiled.ConnectRequest{Authority: "10.0.0.1:80"}}}
-		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", ConnectTimeout: 10 * time.Second, Endpoints: []*compiled.Endpoint{ep}}}})
+		ep.Hops = []compiled.Hop{
+			{Dial: "10.0.0.1:15008"}, {Connect: &compiled.ConnectRequest{Authority: "10.0.0.1:80"}},
+		}
+		m.Update(&compiled.Config{
+			Clusters: map[string]*compiled.Cluster{
+				"c": {Name: "c", ConnectTimeout: 10 * time.Second, Endpoints: []*compiled.Endpoint{ep}},
+			},
+		})
 		h := m.Get("c").Hosts()[0]
 		tunnel := func(longest time.Duration) message.Conn {
 			t.Helper()

@@ -131,7 +131,8 @@ func (p *Pool) tryOpen(key string) (*h2.Stream, *telemetry.Link) {
 func (g *connGroup) tryOpenLocked() (*h2.Stream, *telemetry.Link) {
 	for _, c := range g.conns {
 		active := c.ActiveStreams()
-		if c.reachedMaxRequests() || active >= c.cfg.streamLimit() || c.pingState.isStalled() || c.retireIfTooManyResets(active) {
+		if c.reachedMaxRequests() || active >= c.cfg.streamLimit() || c.pingState.isStalled() ||
+			c.retireIfTooManyResets(active) {
 			continue
 		}
 		if s, err := c.openStream(); err == nil {
@@ -142,7 +143,9 @@ func (g *connGroup) tryOpenLocked() (*h2.Stream, *telemetry.Link) {
 }
 
 // open opens a stream, dialling if there is no room. Errors are what dial returned, or ctx's.
-func (p *Pool) open(ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig) (*h2.Stream, *telemetry.Link, error) {
+func (p *Pool) open(
+	ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig,
+) (*h2.Stream, *telemetry.Link, error) {
 	for {
 		p.mu.Lock()
 		if p.closed {
@@ -170,7 +173,9 @@ func (p *Pool) open(ctx context.Context, key string, dial func(context.Context) 
 			case <-ready:
 				continue
 			case <-ctx.Done():
-				return nil, nil, &ConnectError{Hop: "pool", Err: context.Cause(ctx), Timeout: errors.Is(ctx.Err(), context.DeadlineExceeded)}
+				return nil, nil, &ConnectError{
+					Hop: "pool", Err: context.Cause(ctx), Timeout: errors.Is(ctx.Err(), context.DeadlineExceeded),
+				}
 			}
 		}
 		g.pendingDials++
@@ -226,7 +231,9 @@ func (p *Pool) evictIdleGroupLocked() {
 }
 
 // connect makes a connection and starts its reader.
-func (p *Pool) connect(ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig) (*poolConn, error) {
+func (p *Pool) connect(
+	ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig,
+) (*poolConn, error) {
 	conn, err := dial(ctx)
 	if err != nil {
 		return nil, err

@@ -36,7 +36,8 @@ func (f *fakeNode) wantHBONEConns(made, open, pooled int) {
 		}
 	}
 	if len(f.serverConns) != made || n != open || f.manager.TunnelConns() != pooled {
-		f.t.Errorf("%d connections were made, %d are open, %d in the pool; want %d, %d, %d", len(f.serverConns), n, f.manager.TunnelConns(), made, open, pooled)
+		f.t.Errorf("%d connections were made, %d are open, %d in the pool; want %d, %d, %d", len(f.serverConns), n,
+			f.manager.TunnelConns(), made, open, pooled)
 	}
 	if f.manager.tunnelPool.mu.Lock(); pooled == 0 && len(f.manager.tunnelPool.groups) > 0 {
 		f.t.Error("a group without connections is remembered")
@@ -46,20 +47,22 @@ func (f *fakeNode) wantHBONEConns(made, open, pooled int) {
 
 // The tunnels to all pods of a node share a connection, a hundred of them.
 func TestTunnelsShareAConnection(t *testing.T) {
-	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)}}, func(f *fakeNode, _ *Host) {
-		for i := range maxStreamsPerConn {
-			f.openTunnel(f.cluster.Hosts()[i%2])
-		}
-		f.wantHBONEConns(1, 1, 1)
-		f.openTunnel(f.cluster.Hosts()[0])
-		f.wantHBONEConns(2, 2, 2)
-		f.manager.Close()
-		f.wantHBONEConns(2, 0, 0)
-		if _, err := f.cluster.manager.connectHops(context.Background(), podEndpoint(1).Hops, dialParams{}); err == nil {
-			f.t.Error("a tunnel after the end")
-		}
-		f.wantHBONEConns(2, 0, 0)
-	})
+	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)}},
+		func(f *fakeNode, _ *Host) {
+			for i := range maxStreamsPerConn {
+				f.openTunnel(f.cluster.Hosts()[i%2])
+			}
+			f.wantHBONEConns(1, 1, 1)
+			f.openTunnel(f.cluster.Hosts()[0])
+			f.wantHBONEConns(2, 2, 2)
+			f.manager.Close()
+			f.wantHBONEConns(2, 0, 0)
+			if _, err := f.cluster.manager.connectHops(context.Background(), podEndpoint(1).Hops,
+				dialParams{}); err == nil {
+				f.t.Error("a tunnel after the end")
+			}
+			f.wantHBONEConns(2, 0, 0)
+		})
 }
 
 // A connection ends with its last tunnel, when it has been idle, and when the node says so. The next tunnel has another one.
@@ -139,7 +142,8 @@ func TestCallersShareAPendingDial(t *testing.T) {
 			results := make(chan error, c.callers)
 			for range c.callers {
 				go func() {
-					_, _, err := f.manager.tunnelPool.open(context.Background(), "k", dial, poolConfig{maxRequests: c.maxRequests})
+					_, _, err := f.manager.tunnelPool.open(context.Background(), "k", dial,
+						poolConfig{maxRequests: c.maxRequests})
 					results <- err
 				}()
 			}
@@ -196,7 +200,8 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 				}
 			}
 			f.clientConns[0].dropping.Store(!responds)
-			if p.pingGroup("other") || p.isGroupStalled("other") || p.pingGroup(key) || p.pingGroup(key) || len(p.pingedConns) != 1 {
+			if p.pingGroup("other") || p.isGroupStalled("other") || p.pingGroup(key) || p.pingGroup(key) ||
+				len(p.pingedConns) != 1 {
 				f.t.Errorf("silent before it was waited for; %d are asked", len(p.pingedConns))
 			}
 			if advanceTicks(ticksPerSecond - 1); p.isGroupStalled(key) {

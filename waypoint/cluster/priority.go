@@ -147,7 +147,8 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 		if loc.configuredWeight == 0 || len(loc.hosts) == 0 {
 			continue
 		}
-		loc.effectiveWeight = float64(loc.configuredWeight) * min(1, overprovisioningFactor*float64(len(loc.hosts))/float64(loc.total))
+		loc.effectiveWeight = float64(loc.configuredWeight) * min(1,
+			overprovisioningFactor*float64(len(loc.hosts))/float64(loc.total))
 		l.localities = append(l.localities, loc)
 		l.totalLocalityWeight += loc.effectiveWeight
 	}

@@ -5,7 +5,11 @@ import "testing"
 // Priorities that are to be left out get nothing, as long as there is another one.
 func TestSkippedPriorities(t *testing.T) {
 	hosts := hostSet{hosts: []*Host{{}}}
-	v := &clusterSnapshot{levels: []priorityLevel{{hostSet: hosts, healthy: 1, total: 1}, {hostSet: hosts, healthy: 1, total: 1}, {total: 1}}}
+	v := &clusterSnapshot{
+		levels: []priorityLevel{
+			{hostSet: hosts, healthy: 1, total: 1}, {hostSet: hosts, healthy: 1, total: 1}, {total: 1},
+		},
+	}
 	assessHealth(v.levels, 0)
 	for _, c := range []struct {
 		skip uint16

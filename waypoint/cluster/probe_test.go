@@ -106,7 +106,9 @@ func completeRequest(h *Host) {
 
 // A connection that fails is silence only if nobody has said anything.
 func TestDialErrorsThatMarkHostUnreachable(t *testing.T) {
-	for err, unreachable := range map[error]bool{syscall.EHOSTUNREACH: true, syscall.ENETUNREACH: true, syscall.ETIMEDOUT: true, syscall.ECONNREFUSED: false} {
+	for err, unreachable := range map[error]bool{
+		syscall.EHOSTUNREACH: true, syscall.ENETUNREACH: true, syscall.ETIMEDOUT: true, syscall.ECONNREFUSED: false,
+	} {
 		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 			w.setDialResult(0, err)
 			_, _ = w.first.Connect(context.Background(), nil)
@@ -118,7 +120,8 @@ func TestDialErrorsThatMarkHostUnreachable(t *testing.T) {
 	for _, ours := range []bool{true, false} { // whose time is over: the cluster's, or that of a caller in a hurry
 		withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 100 * time.Millisecond}, func(w *livenessFixture) {
 			w.setDialResult(time.Hour, nil)
-			ctx, cancel := context.WithTimeout(context.Background(), map[bool]time.Duration{true: time.Second, false: time.Millisecond}[ours])
+			ctx, cancel := context.WithTimeout(context.Background(),
+				map[bool]time.Duration{true: time.Second, false: time.Millisecond}[ours])
 			defer cancel()
 			_, _ = w.first.Connect(ctx, nil)
 			if got := w.timeUntil(Unreachable); (got < time.Minute) != ours {
@@ -136,16 +139,20 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 			_, _ = w.first.Connect(context.Background(), nil)
 			time.Sleep(25 * time.Second)
 			dialed, log := w.takeDialsAndLog()
-			if dialed != "0s 250ms 1.25s 3.25s 7.25s 15.25s 23.25s" || !strings.Contains(log, `sending requests to other endpoints until it recovers" endpoint=10.0.0.1:80 cluster=c because_it="does not accept connections"`) {
+			if dialed != "0s 250ms 1.25s 3.25s 7.25s 15.25s 23.25s" ||
+				!strings.Contains(log,
+					`sending requests to other endpoints until it recovers" endpoint=10.0.0.1:80 cluster=c because_it="does not accept connections"`) {
 				t.Errorf("dialled at %s; the log has %s", dialed, log)
 			}
 			w.setDialResult(0, back)
 			took := w.timeUntil(Responsive)
-			if _, log = w.takeDialsAndLog(); took != 6500*time.Millisecond || w.first.Avoided() || !strings.Contains(log, "is responding again") {
+			if _, log = w.takeDialsAndLog(); took != 6500*time.Millisecond || w.first.Avoided() ||
+				!strings.Contains(log, "is responding again") {
 				t.Errorf("back after %v; the log has %s", took, log)
 			}
 			if time.Sleep(time.Second); w.Stats.ConnectionsActive.Load() != 0 || w.livenessWatched.Load() {
-				t.Errorf("%d connections are counted; the rounds go on: %v", w.Stats.ConnectionsActive.Load(), w.livenessWatched.Load())
+				t.Errorf("%d connections are counted; the rounds go on: %v", w.Stats.ConnectionsActive.Load(),
+					w.livenessWatched.Load())
 			}
 			w.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = w.first.Connect(context.Background(), nil)
@@ -160,7 +167,8 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 func TestProbesOneAtATime(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(w *livenessFixture) {
 		w.setDialResult(time.Hour, nil)
-		if _, err := w.first.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) || time.Since(w.startTime) != 1250*time.Millisecond {
+		if _, err := w.first.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
+			time.Since(w.startTime) != 1250*time.Millisecond {
 			t.Errorf("after %v: %v", time.Since(w.startTime), err)
 		}
 		time.Sleep(13850 * time.Millisecond)
@@ -182,7 +190,8 @@ func TestDialGraceAdaptsToSlowPath(t *testing.T) {
 		if _, err := w.first.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) {
 			t.Errorf("at first: %v", err)
 		}
-		if took := w.timeUntil(Responsive); took != 4250*time.Millisecond || int(w.dialGraceTicks.Load()) != 6*ticksPerSecond {
+		if took := w.timeUntil(Responsive); took != 4250*time.Millisecond ||
+			int(w.dialGraceTicks.Load()) != 6*ticksPerSecond {
 			t.Errorf("back after %v, with patience for %d rounds", took, w.dialGraceTicks.Load())
 		}
 		if _, err := w.first.Connect(context.Background(), nil); err != nil {
@@ -207,16 +216,21 @@ func TestDialGraceAdaptsToSlowPath(t *testing.T) {
 // Where max_connections leaves no room for a probe, an answer shows that the endpoint is back. Who waits for that room moves on.
 func TestRecoveryWhenLimitBlocksProbe(t *testing.T) {
 	for limit, back := range map[uint32]bool{1: true, 9: false} {
-		withLivenessFixture(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: 1}}, func(w *livenessFixture) {
+		withLivenessFixture(t, compiled.Cluster{
+			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: 1},
+		}, func(w *livenessFixture) {
 			w.first.TryBeginSession()
 			w.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = w.first.Connect(context.Background(), nil)
 			w.timeUntil(Unreachable)
-			if _, err := w.first.Acquire(context.Background(), message.HTTP11, nil); !errors.Is(err, ErrHostUnreachable) {
+			if _, err := w.first.Acquire(context.Background(), message.HTTP11,
+				nil); !errors.Is(err, ErrHostUnreachable) {
 				t.Errorf("max_connections %d: %v", limit, err)
 			}
-			if time.Sleep(5 * time.Second); w.first.Liveness() != Unreachable || w.first.Stats.ConnectActive.Load() != 1 {
-				t.Errorf("max_connections %d: it %v, with %d connections", limit, w.first.Liveness(), w.first.Stats.ConnectActive.Load())
+			if time.Sleep(5 * time.Second); w.first.Liveness() != Unreachable ||
+				w.first.Stats.ConnectActive.Load() != 1 {
+				t.Errorf("max_connections %d: it %v, with %d connections", limit, w.first.Liveness(),
+					w.first.Stats.ConnectActive.Load())
 			}
 			w.first.MarkAlive()
 			if took := w.timeUntil(Responsive); (took == livenessTick) != back {
@@ -228,16 +242,17 @@ func TestRecoveryWhenLimitBlocksProbe(t *testing.T) {
 
 // A probe that waits takes no client's place under max_connections.
 func TestProbesDoNotUseConnectionLimit(t *testing.T) {
-	withLivenessFixture(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}}, func(w *livenessFixture) {
-		w.setDialResult(time.Hour, nil)
-		_, _ = w.first.Connect(context.Background(), nil)
-		if dialed, _ := w.takeDialsAndLog(); dialed != "0s 1.25s" {
-			t.Fatalf("dialled at %s: no probe is under way", dialed)
-		}
-		if !w.other.TryBeginSession() || w.other.TryBeginSession() {
-			t.Error("there has to be room for one session")
-		}
-	})
+	withLivenessFixture(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
+		func(w *livenessFixture) {
+			w.setDialResult(time.Hour, nil)
+			_, _ = w.first.Connect(context.Background(), nil)
+			if dialed, _ := w.takeDialsAndLog(); dialed != "0s 1.25s" {
+				t.Fatalf("dialled at %s: no probe is under way", dialed)
+			}
+			if !w.other.TryBeginSession() || w.other.TryBeginSession() {
+				t.Error("there has to be room for one session")
+			}
+		})
 }
 
 // ignore has the first endpoint leave so many requests without an answer, while the other one answers some and leaves some.
@@ -275,7 +290,8 @@ func TestUnresponsiveThreshold(t *testing.T) {
 	} {
 		withLivenessFixture(t, compiled.Cluster{LB: compiled.LBConfig{Policy: c.policy}}, func(w *livenessFixture) {
 			w.simulateIgnoredRequests(c.requests, c.responded, c.waiting)
-			if took := w.timeUntil(Unresponsive); took != map[bool]time.Duration{true: 1250 * time.Millisecond, false: time.Minute}[c.unresponsive] {
+			if took := w.timeUntil(Unresponsive); took != map[bool]time.Duration{true: 1250 * time.Millisecond,
+				false: time.Minute}[c.unresponsive] {
 				t.Errorf("%+v: mute after %v", c, took)
 			}
 		})
@@ -284,7 +300,9 @@ func TestUnresponsiveThreshold(t *testing.T) {
 
 // A mute endpoint gets a client's request every eight seconds, or after a minute more while one waits there. An answer brings it back.
 func TestUnresponsiveHostGetsTrialRequests(t *testing.T) {
-	for waits, want := range map[bool]string{false: "7.75s 15.75s 23.75s 31.75s 39.75s 47.75s 55.75s 1m3.75s", true: "1m7.75s"} {
+	for waits, want := range map[bool]string{
+		false: "7.75s 15.75s 23.75s 31.75s 39.75s 47.75s 55.75s 1m3.75s", true: "1m7.75s",
+	} {
 		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 			w.simulateIgnoredRequests(5, 100, 0)
 			w.timeUntil(Unresponsive)
@@ -301,7 +319,8 @@ func TestUnresponsiveHostGetsTrialRequests(t *testing.T) {
 				}
 			}
 			dialed, log := w.takeDialsAndLog()
-			if got := strings.Join(tried, " "); got != want || dialed != "" || !strings.Contains(log, "does not respond to requests") {
+			if got := strings.Join(tried, " "); got != want || dialed != "" ||
+				!strings.Contains(log, "does not respond to requests") {
 				t.Errorf("tried at %s, want %s; dialled at %q; the log has %s", got, want, dialed, log)
 			}
 			w.first.MarkAlive()
@@ -403,7 +422,8 @@ func TestMarkAvoidedHosts(t *testing.T) {
 				ejected++
 			}
 		}
-		markAvoidedHosts(hosts, ejected, &compiled.OutlierDetection{LimitsUnresponsive: c.percent > 0, MaxEjectionPercent: c.percent})
+		markAvoidedHosts(hosts, ejected,
+			&compiled.OutlierDetection{LimitsUnresponsive: c.percent > 0, MaxEjectionPercent: c.percent})
 		got := ""
 		for _, h := range hosts {
 			got += map[bool]string{true: "a", false: "."}[h.Avoided()]
@@ -420,13 +440,17 @@ func TestLivenessLogIsRateLimited(t *testing.T) {
 		for _, c := range []struct {
 			changes, lines int
 			left           string
-		}{{maxLivenessLogLines + 1, maxLivenessLogLines, ""}, {maxLivenessLogLines, maxLivenessLogLines, "1\n"}, {1, 1, ""}} {
+		}{
+			{maxLivenessLogLines + 1, maxLivenessLogLines, ""},
+			{maxLivenessLogLines, maxLivenessLogLines, "1\n"}, {1, 1, ""},
+		} {
 			for range c.changes {
 				w.manager.livenessLog.logChange(w.first, Responsive)
 				time.Sleep(time.Second)
 			}
 			_, log := w.takeDialsAndLog()
-			if _, left, _ := strings.Cut(log, "further_lines_left_out="); strings.Count(log, "\n") != c.lines || !strings.HasPrefix(left, c.left) || (left == "") != (c.left == "") {
+			if _, left, _ := strings.Cut(log, "further_lines_left_out="); strings.Count(log, "\n") != c.lines ||
+				!strings.HasPrefix(left, c.left) || (left == "") != (c.left == "") {
 				t.Errorf("%+v: %s", c, log)
 			}
 			time.Sleep(time.Minute)

@@ -33,7 +33,9 @@ func TestConnectionCloseHeaderClosesGracefully(t *testing.T) {
 		}
 		ended <- err
 	}()
-	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(l.Addr().String(), 1, 0, 0)}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: []*compiled.Endpoint{newTestEndpoint(l.Addr().String(), 1, 0, 0)},
+	})
 	if err := sendGet(c.Hosts()[0]); err != nil {
 		t.Fatal(err)
 	}

@@ -52,22 +52,25 @@ func (r *ttlResolver) Lookup(ctx context.Context, network, host string) ([]netip
 	return addrs, ttl, err
 }
 
-func (r *ttlResolver) lookup(ctx context.Context, network, host string, strict bool) ([]netip.Addr, time.Duration, error) {
+func (r *ttlResolver) lookup(
+	ctx context.Context, network, host string, strict bool,
+) ([]netip.Addr, time.Duration, error) {
 	recorder := &ttlRecorder{}
-	one := net.Resolver{PreferGo: true, StrictErrors: strict, Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
-		dial := r.dial
-		if dial == nil {
-			dial = (&net.Dialer{}).DialContext
-		}
-		c, err := dial(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		if p, ok := c.(net.PacketConn); ok { // by this package net tells UDP from TCP
-			return &dnsPacketConn{dnsConn: dnsConn{Conn: c, ttl: recorder}, PacketConn: p}, nil
-		}
-		return &dnsConn{Conn: c, ttl: recorder, isStream: true}, nil
-	}}
+	one := net.Resolver{PreferGo: true, StrictErrors: strict,
+		Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+			dial := r.dial
+			if dial == nil {
+				dial = (&net.Dialer{}).DialContext
+			}
+			c, err := dial(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			if p, ok := c.(net.PacketConn); ok { // by this package net tells UDP from TCP
+				return &dnsPacketConn{dnsConn: dnsConn{Conn: c, ttl: recorder}, PacketConn: p}, nil
+			}
+			return &dnsConn{Conn: c, ttl: recorder, isStream: true}, nil
+		}}
 	addrs, err := one.LookupNetIP(ctx, network, host)
 	return addrs, recorder.get(), err
 }

@@ -36,7 +36,10 @@ func startDNSServer(t *testing.T, truncate bool) *net.Resolver {
 			m.RCode = dnsmessage.RCodeNameError
 		case q.Type == dnsmessage.TypeA && !cut:
 			m.Answers = []dnsmessage.Resource{{Header: head, Body: &dnsmessage.CNAMEResource{CNAME: other}},
-				{Header: dnsmessage.ResourceHeader{Name: other, Class: q.Class, TTL: 300}, Body: &dnsmessage.AResource{A: [4]byte{192, 0, 2, 1}}}}
+				{
+					Header: dnsmessage.ResourceHeader{Name: other, Class: q.Class, TTL: 300},
+					Body:   &dnsmessage.AResource{A: [4]byte{192, 0, 2, 1}},
+				}}
 		}
 		b, err := m.Pack()
 		if err != nil {
@@ -80,7 +83,8 @@ func startDNSServer(t *testing.T, truncate bool) *net.Resolver {
 					return
 				}
 				a := respond(query, false)
-				_, _ = c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(a))), a...)) //nolint:gosec // a short answer
+				_, _ = c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(a))),
+					a...)) //nolint:gosec // a short answer
 			}()
 		}
 	}()
@@ -178,10 +182,16 @@ func TestDNSClusterRespectsTTL(t *testing.T) {
 	m := NewManager(Options{Resolver: z})
 	t.Cleanup(m.Close)
 	cluster := func(name string, respect bool) *compiled.Cluster {
-		return &compiled.Cluster{Name: name, DNS: &compiled.DNS{RefreshRate: time.Hour, RespectTTL: respect, Names: []compiled.DNSName{
-			{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}}, {Host: "nobody.example", Port: 80}}}}
+		return &compiled.Cluster{Name: name,
+			DNS: &compiled.DNS{RefreshRate: time.Hour, RespectTTL: respect, Names: []compiled.DNSName{
+				{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}},
+				{Host: "nobody.example", Port: 80}}}}
 	}
-	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"respects": cluster("respects", true), "does not": cluster("does not", false)}})
+	m.Update(&compiled.Config{
+		Clusters: map[string]*compiled.Cluster{
+			"respects": cluster("respects", true), "does not": cluster("does not", false),
+		},
+	})
 	dial := func(name string) string {
 		h, err := m.Get(name).Pick(&PickContext{})
 		if err != nil {
@@ -212,10 +222,17 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 		m := NewManager(Options{Resolver: z})
 		t.Cleanup(m.Close)
 		cluster := func(name string, keeps bool) *compiled.Cluster {
-			return &compiled.Cluster{Name: name, DNS: &compiled.DNS{RefreshRate: 5 * time.Millisecond, KeepLastAddresses: keeps, Names: []compiled.DNSName{
-				{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}}}}}
+			return &compiled.Cluster{
+				Name: name, DNS: &compiled.DNS{RefreshRate: 5 * time.Millisecond, KeepLastAddresses: keeps,
+					Names: []compiled.DNSName{
+						{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}}}},
+			}
 		}
-		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"strict": cluster("strict", false), "logical": cluster("logical", true)}})
+		m.Update(&compiled.Config{
+			Clusters: map[string]*compiled.Cluster{
+				"strict": cluster("strict", false), "logical": cluster("logical", true),
+			},
+		})
 		reaches := func(name string) bool { _, err := m.Get(name).Pick(&PickContext{}); return err == nil }
 		// looked waits until each cluster has asked for the name again.
 		waitForLookups := func() {

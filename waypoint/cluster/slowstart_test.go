@@ -14,9 +14,13 @@ func TestSlowStart(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := NewManager(Options{})
 			defer m.Close()
-			lb := compiled.LBConfig{Policy: policy, SlowStart: &compiled.SlowStart{Window: time.Minute, Aggression: 1, MinWeight: 0.1}}
+			lb := compiled.LBConfig{
+				Policy: policy, SlowStart: &compiled.SlowStart{Window: time.Minute, Aggression: 1, MinWeight: 0.1},
+			}
 			push := func(hosts int) {
-				m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(hosts), LB: lb}}})
+				m.Update(&compiled.Config{
+					Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(hosts), LB: lb}},
+				})
 			}
 			push(3)
 			time.Sleep(2 * time.Minute)

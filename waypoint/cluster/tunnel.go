@@ -34,7 +34,9 @@ func (h *Host) Tunnel(ctx context.Context, b *Binding, t *compiled.ConnectReques
 		// A StatusError would be diagnosed as a denial by the endpoint's ztunnel.
 		err = fmt.Errorf("the forward proxy responded with status %d", denied.Status)
 	}
-	return nil, &ConnectError{Hop: "tunnel to " + t.Authority, Err: err, Timeout: errors.Is(err, context.DeadlineExceeded)}
+	return nil, &ConnectError{
+		Hop: "tunnel to " + t.Authority, Err: err, Timeout: errors.Is(err, context.DeadlineExceeded),
+	}
 }
 
 // tunnelHTTP2 opens the tunnel as a stream of a pooled connection.

@@ -35,9 +35,13 @@ func TestAddressTableLookup(t *testing.T) {
 
 // An address's ports are looked up exactly; a leaf may depend on what was sniffed.
 func TestInternalListenerLookup(t *testing.T) {
-	d := &InternalListener{Addresses: NewAddressTable(0), HTTPInspector: true, HTTPInspectorDisabled: PortSet{{80, 81}, {443, 444}}}
+	d := &InternalListener{
+		Addresses: NewAddressTable(0), HTTPInspector: true, HTTPInspectorDisabled: PortSet{{80, 81}, {443, 444}},
+	}
 	sniffed := &ProtocolMatch{HTTP11: &Chain{Name: "http"}, H2C: &Chain{Name: "http"}, Default: &Chain{Name: "tcp"}}
-	d.Addresses.Add(netip.MustParsePrefix("10.96.0.1/32"), &PortMatch{Ports: map[uint16]*ProtocolMatch{80: matchForChain("web"), 7000: sniffed}})
+	d.Addresses.Add(netip.MustParsePrefix("10.96.0.1/32"), &PortMatch{
+		Ports: map[uint16]*ProtocolMatch{80: matchForChain("web"), 7000: sniffed},
+	})
 	d.Authorities = map[string]*PortMatch{"svc.test:80": {AnyPort: matchForChain("by name")}}
 	for _, c := range []struct {
 		authority, local string

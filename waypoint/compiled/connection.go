@@ -27,7 +27,8 @@ func (p *HTTP2Settings) ApplyTo(o *h2.Options) {
 func (h *HTTPManager) HTTP2Options(o h2.Options, fallback ConnectionLifetime) h2.Options {
 	h.HTTP2.ApplyTo(&o)
 	o.MaxConcurrentStreams = h.HTTP2.MaxConcurrentStreams
-	o.MaxHeaderListSize, o.Limits.MaxHeaderFields = uint32(h.MaxRequestHeaderBytes), h.MaxRequestHeaders //nolint:gosec // at most 8 MiB
+	o.MaxHeaderListSize, o.Limits.MaxHeaderFields = uint32(h.MaxRequestHeaderBytes),
+		h.MaxRequestHeaders //nolint:gosec // at most 8 MiB
 	o.IdleTimeout = h.IdleTimeout
 	o.MaxAge, o.MaxStreams = h.Lifetime.OrDefault(fallback).JitteredLimits()
 	return o

@@ -17,7 +17,8 @@ func TestIdentityPatternsMatch(t *testing.T) {
 		{IdentityPatterns{"other", "*/sa/gateway"}, true, false, false},
 		{IdentityPatterns{"*"}, true, true, false},
 	} {
-		if got := [3]bool{c.ids.Matches(gateway), c.ids.Matches(web), c.ids.Matches("")}; got != [3]bool{c.gateway, c.web, c.anonymous} {
+		if got := [3]bool{c.ids.Matches(gateway), c.ids.Matches(web),
+			c.ids.Matches("")}; got != [3]bool{c.gateway, c.web, c.anonymous} {
 			t.Errorf("%q: %v", c.ids, got)
 		}
 	}

@@ -61,7 +61,8 @@ func splitAssignment(raw []byte) (*lazyAssignment, error) {
 			ep := &a.endpoints[first+i]
 			metadata, others, err := splitter.split(ep.raw, metadataField) // nothing else has maps
 			inner = cmp.Or(inner, err)
-			digestInput = appendWithSortedMaps(append(append(digestInput[:0], rest...), others...), metadata, lbEndpointDescriptor)
+			digestInput = appendWithSortedMaps(append(append(digestInput[:0], rest...), others...), metadata,
+				lbEndpointDescriptor)
 			ep.digest = digestOf(digestInput)
 		}
 	})
@@ -170,7 +171,9 @@ type compiledEndpoint struct {
 
 // largeEndpoints fills out with the endpoints of a large assignment, as [clusterBase.endpoints] does with those of others. It takes from the last assignment
 // what was made with the same cluster and leads through the same internal listeners, and returns the census of all.
-func (g *resourceGraph) compileLargeAssignment(c *compiledCluster, out *compiled.Cluster, a *lazyAssignment, from *inputReader) (*fieldUsage, error) {
+func (g *resourceGraph) compileLargeAssignment(
+	c *compiledCluster, out *compiled.Cluster, a *lazyAssignment, from *inputReader,
+) (*fieldUsage, error) {
 	before := c.endpointCache
 	if !g.targetsUnchanged(&c.inputs) {
 		before = nil
@@ -178,7 +181,10 @@ func (g *resourceGraph) compileLargeAssignment(c *compiledCluster, out *compiled
 	c.endpointCache = make(map[digest]compiledEndpoint, len(a.endpoints))
 	usages := make([]*fieldUsage, 0, len(a.endpoints)+1)
 	usages = append(usages, g.counter.countFields(newAnyDecoder(), a.ClusterLoadAssignment))
-	list := endpointBuilder{base: c.base, cluster: out, reader: from, seenKeys: make(map[string]bool, len(a.endpoints)), singleEndpoint: len(a.endpoints) == 1}
+	list := endpointBuilder{
+		base: c.base, cluster: out, reader: from, seenKeys: make(map[string]bool, len(a.endpoints)),
+		singleEndpoint: len(a.endpoints) == 1,
+	}
 	out.Endpoints = make([]*compiled.Endpoint, 0, len(a.endpoints))
 	for _, s := range a.endpoints {
 		entry := before[s.digest]
@@ -189,7 +195,9 @@ func (g *resourceGraph) compileLargeAssignment(c *compiledCluster, out *compiled
 			if err := proto.Unmarshal(s.raw, lb); err != nil {
 				return nil, err
 			}
-			entry = compiledEndpoint{list.add(a.Endpoints[s.localityIndex], lb), g.counter.countFields(newAnyDecoder(), lb)}
+			entry = compiledEndpoint{
+				list.add(a.Endpoints[s.localityIndex], lb), g.counter.countFields(newAnyDecoder(), lb),
+			}
 		}
 		c.endpointCache[s.digest], usages = entry, append(usages, entry.usage)
 	}

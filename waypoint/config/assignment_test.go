@@ -33,9 +33,13 @@ func newLargeAssignment(tb testing.TB, n int) *endpointv3.ClusterLoadAssignment 
 		for k := range n / 2 {
 			address := fmt.Sprintf("10.%d.%d.%d:5000", 100+i, k/250, k%250+1)
 			ep := proto.Clone(one).(*endpointv3.LbEndpoint)
-			ep.GetEndpoint().GetAddress().GetEnvoyInternalAddress().AddressNameSpecifier = &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: "connect_originate"}
+			ep.GetEndpoint().GetAddress().GetEnvoyInternalAddress().
+				AddressNameSpecifier = &corev3.EnvoyInternalAddress_ServerListenerName{
+				ServerListenerName: "connect_originate",
+			}
 			ep.GetEndpoint().GetAddress().GetEnvoyInternalAddress().EndpointId = address
-			ep.Metadata.FilterMetadata["envoy.filters.listener.original_dst"].Fields["local"] = structpb.NewStringValue(address)
+			ep.Metadata.FilterMetadata["envoy.filters.listener.original_dst"].Fields["local"] = structpb.NewStringValue(
+				address)
 			loc.LbEndpoints = append(loc.LbEndpoints, ep)
 		}
 	}
@@ -69,12 +73,16 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 			list := a.Endpoints[0].LbEndpoints
 			rand.Shuffle(len(list), func(i, k int) { list[i], list[k] = list[k], list[i] })
 		}, 0},
-		{"a locality has another priority", func(a *endpointv3.ClusterLoadAssignment) { a.Endpoints[0].Priority = 2 }, 500},
+		{
+			"a locality has another priority",
+			func(a *endpointv3.ClusterLoadAssignment) { a.Endpoints[0].Priority = 2 }, 500,
+		},
 		{"one is there twice", func(a *endpointv3.ClusterLoadAssignment) {
 			a.Endpoints[0].LbEndpoints[0] = proto.Clone(a.Endpoints[0].LbEndpoints[1]).(*endpointv3.LbEndpoint)
 		}, 0},
 		{"one leads to a listener that is not there", func(a *endpointv3.ClusterLoadAssignment) {
-			a.Endpoints[1].LbEndpoints[2].GetEndpoint().GetAddress().GetEnvoyInternalAddress().AddressNameSpecifier = &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: "none"}
+			a.Endpoints[1].LbEndpoints[2].GetEndpoint().GetAddress().GetEnvoyInternalAddress().
+				AddressNameSpecifier = &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: "none"}
 		}, 1},
 	} {
 		res, cla := loadSamples(t), newLargeAssignment(t, 1000)
@@ -107,10 +115,12 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 		want, wantReport := New(fakeOptions()).Compile(res)
 		largeAssignmentBytes = large
 		if dumpConfig(now) != dumpConfig(want) {
-			t.Errorf("%s: it is not what the resources say:\n%s", push.name, firstDifference(dumpConfig(want), dumpConfig(now)))
+			t.Errorf("%s: it is not what the resources say:\n%s", push.name,
+				firstDifference(dumpConfig(want), dumpConfig(now)))
 		}
 		if report.Counts != wantReport.Counts || fmt.Sprint(report.FailedParts) != fmt.Sprint(wantReport.FailedParts) {
-			t.Errorf("%s: the report is %v %v, want %v %v", push.name, report.Counts, report.FailedParts, wantReport.Counts, wantReport.FailedParts)
+			t.Errorf("%s: the report is %v %v, want %v %v", push.name, report.Counts, report.FailedParts,
+				wantReport.Counts, wantReport.FailedParts)
 		}
 	}
 }
@@ -134,12 +144,19 @@ func TestLargeAssignmentRecompilesOnForwarderChange(t *testing.T) {
 // What is wrong with one of many endpoints is said as of few.
 func TestLargeAssignmentReportsInvalidEndpoint(t *testing.T) {
 	cla := newLargeAssignment(t, 1000)
-	cla.Endpoints[1].LbEndpoints[4].HostIdentifier = &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: &corev3.Address{
-		Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{Address: "a name", PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 80}}}}}}
+	cla.Endpoints[1].LbEndpoints[4].HostIdentifier = &endpointv3.LbEndpoint_Endpoint{
+		Endpoint: &endpointv3.Endpoint{Address: &corev3.Address{
+			Address: &corev3.Address_SocketAddress{
+				SocketAddress: &corev3.SocketAddress{
+					Address: "a name", PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 80},
+				},
+			}}},
+	}
 	check := NewChecker()
 	for range 2 { // the good ones are known the second time
 		problems := check.checkRaw(TypeEndpoint, hello5000, marshalResource(t, cla).Raw)
-		if len(problems) != 1 || !strings.HasPrefix(problems[0].Field, "endpoints[1].lb_endpoints[4].endpoint.address") {
+		if len(problems) != 1 ||
+			!strings.HasPrefix(problems[0].Field, "endpoints[1].lb_endpoints[4].endpoint.address") {
 			t.Errorf("%v", problems)
 		}
 	}

@@ -60,7 +60,9 @@ func generateMesh(tb testing.TB, n int) Resources {
 		res.Clusters[name] = Resource{Raw: swap(cluster)}
 		res.Endpoints[name] = Resource{Raw: swap(cla)}
 		m := proto.Clone(one).(*matcherv3.IPMatcher_IPRangeMatcher)
-		m.Ranges = []*xdscorev3.CidrRange{{AddressPrefix: fmt.Sprintf("10.%d.%d.1", 97+i/250, i%250), PrefixLen: wrapperspb.UInt32(32)}}
+		m.Ranges = []*xdscorev3.CidrRange{
+			{AddressPrefix: fmt.Sprintf("10.%d.%d.1", 97+i/250, i%250), PrefixLen: wrapperspb.UInt32(32)},
+		}
 		action, err := anypb.New(wrapperspb.String(name))
 		if err != nil {
 			tb.Fatal(err)
@@ -198,9 +200,12 @@ func BenchmarkServiceChange(b *testing.B) {
 					res, before = fewer, more
 				}
 				if stage == "check" {
-					check.Accept(TypeListener, "main_internal", res.Listeners["main_internal"], before.Listeners["main_internal"])
+					check.Accept(TypeListener, "main_internal", res.Listeners["main_internal"],
+						before.Listeners["main_internal"])
 				} else {
-					c.CompileChanged(res, Changes{TypeListener: {"main_internal"}, TypeCluster: {name}, TypeEndpoint: {name}})
+					c.CompileChanged(res, Changes{
+						TypeListener: {"main_internal"}, TypeCluster: {name}, TypeEndpoint: {name},
+					})
 				}
 			}
 		})

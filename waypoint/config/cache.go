@@ -30,8 +30,10 @@ type compileCache struct {
 
 func newCompileCache() compileCache {
 	return compileCache{
-		listeners: map[string]*compiledListener{}, clusters: map[string]*compiledCluster{}, internalClusters: map[string]*compiled.Cluster{}, awaitingSecrets: map[string]bool{},
-		faultyClusters: map[string]bool{}, secretRefCounts: map[SecretRef]int{}, clustersByEDSName: map[string][]string{}, edsWasUsed: map[string]bool{},
+		listeners: map[string]*compiledListener{}, clusters: map[string]*compiledCluster{},
+		internalClusters: map[string]*compiled.Cluster{}, awaitingSecrets: map[string]bool{},
+		faultyClusters: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
+		clustersByEDSName: map[string][]string{}, edsWasUsed: map[string]bool{},
 	}
 }
 
@@ -101,12 +103,15 @@ func (g *resourceGraph) inputsUnchanged(in *compileInputs) bool {
 		}
 		prev.raw = r.Raw
 	}
-	return !slices.ContainsFunc(in.pending, func(p *filter.Pending) bool { return p.IsDone() }) && g.targetsUnchanged(in)
+	return !slices.ContainsFunc(in.pending, func(p *filter.Pending) bool { return p.IsDone() }) &&
+		g.targetsUnchanged(in)
 }
 
 // leadAsBefore tells whether the internal listeners that a part has asked for do what they did.
 func (g *resourceGraph) targetsUnchanged(in *compileInputs) bool {
-	return !slices.ContainsFunc(in.targets, func(prev targetInput) bool { return g.listenerTargets[prev.listener] != prev.listenerTarget })
+	return !slices.ContainsFunc(in.targets, func(prev targetInput) bool {
+		return g.listenerTargets[prev.listener] != prev.listenerTarget
+	})
 }
 
 // touchedBy returns the clusters that may come out otherwise than last time: they have changed, or their endpoints have, or what an internal
@@ -179,7 +184,8 @@ func (m *compileCache) removeCluster(name string) {
 	}
 	if eds := old.base.edsName; eds != "" {
 		m.recordEDSChange(eds)
-		if m.clustersByEDSName[eds] = slices.DeleteFunc(m.clustersByEDSName[eds], func(other string) bool { return other == name }); len(m.clustersByEDSName[eds]) == 0 {
+		if m.clustersByEDSName[eds] = slices.DeleteFunc(m.clustersByEDSName[eds],
+			func(other string) bool { return other == name }); len(m.clustersByEDSName[eds]) == 0 {
 			delete(m.clustersByEDSName, eds)
 		}
 	}

@@ -289,5 +289,8 @@ func mergeProtocols(a, b *compiled.ProtocolMatch) *compiled.ProtocolMatch {
 		return cmp.Or(a, b)
 	}
 	or := func(s compiled.SniffedProtocol) *compiled.Chain { return cmp.Or(a.ForProtocol(s), b.ForProtocol(s)) }
-	return &compiled.ProtocolMatch{HTTP10: or(compiled.HTTP10), HTTP11: or(compiled.HTTP11), H2C: or(compiled.H2C), Default: or(compiled.UnknownProtocol)}
+	return &compiled.ProtocolMatch{
+		HTTP10: or(compiled.HTTP10), HTTP11: or(compiled.HTTP11), H2C: or(compiled.H2C),
+		Default: or(compiled.UnknownProtocol),
+	}
 }

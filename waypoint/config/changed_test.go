@@ -15,7 +15,10 @@ import (
 func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 	base := loadSamples(t)
 	r := rand.New(rand.NewPCG(1, 2))
-	res := Resources{Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters), Endpoints: maps.Clone(base.Endpoints)}
+	res := Resources{
+		Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters),
+		Endpoints: maps.Clone(base.Endpoints),
+	}
 	hinted, unhinted := New(fakeOptions()), New(fakeOptions())
 	hinted.disableLastGood, unhinted.disableLastGood = true, true
 	hinted.Compile(res)
@@ -40,14 +43,18 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 		checkFaultsComplete(t, hinted)
 		checkFaultsComplete(t, unhinted)
 		if dumpConfig(a) != dumpConfig(c) || dumpConfig(b) != dumpConfig(c) {
-			t.Fatalf("step %d, %s %s: the program differs:\n%s\n%s", step, typeURL, name, firstDifference(dumpConfig(c), dumpConfig(a)), firstDifference(dumpConfig(c), dumpConfig(b)))
+			t.Fatalf("step %d, %s %s: the program differs:\n%s\n%s", step, typeURL, name,
+				firstDifference(dumpConfig(c), dumpConfig(a)), firstDifference(dumpConfig(c), dumpConfig(b)))
 		}
 		for _, x := range []*Report{ra, rb} {
-			if x.Counts != rc.Counts || !reflect.DeepEqual(x.UnsupportedFields, rc.UnsupportedFields) || !reflect.DeepEqual(x.FailedParts, rc.FailedParts) || !reflect.DeepEqual(x.Notes, rc.Notes) {
-				t.Fatalf("step %d, %s %s: the report differs:\n%s", step, typeURL, name, firstDifference(dumpReport(rc), dumpReport(x)))
+			if x.Counts != rc.Counts || !reflect.DeepEqual(x.UnsupportedFields, rc.UnsupportedFields) ||
+				!reflect.DeepEqual(x.FailedParts, rc.FailedParts) || !reflect.DeepEqual(x.Notes, rc.Notes) {
+				t.Fatalf("step %d, %s %s: the report differs:\n%s", step, typeURL, name,
+					firstDifference(dumpReport(rc), dumpReport(x)))
 			}
 		}
-		if !slices.Equal(hinted.EDSNames(), unhinted.EDSNames()) || !slices.Equal(hinted.SecretNames(), fresh.SecretNames()) ||
+		if !slices.Equal(hinted.EDSNames(), unhinted.EDSNames()) ||
+			!slices.Equal(hinted.SecretNames(), fresh.SecretNames()) ||
 			!slices.Equal(unhinted.SecretNames(), fresh.SecretNames()) {
 			t.Fatalf("step %d: names differ", step)
 		}
@@ -58,8 +65,10 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 func checkFaultsComplete(t *testing.T, c *Compiler) {
 	t.Helper()
 	want := *c.Report()
-	want.Counts, want.UnsupportedFields = classCounts{}, slices.DeleteFunc(slices.Clone(want.UnsupportedFields), func(e UnsupportedField) bool { return e.Class == xdsfields.Inert })
-	if got := c.Faults(); !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) || !slices.Equal(got.Unapplied, want.Unapplied) || !slices.Equal(got.FailedParts, want.FailedParts) ||
+	want.Counts, want.UnsupportedFields = classCounts{}, slices.DeleteFunc(slices.Clone(want.UnsupportedFields),
+		func(e UnsupportedField) bool { return e.Class == xdsfields.Inert })
+	if got := c.Faults(); !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) ||
+		!slices.Equal(got.Unapplied, want.Unapplied) || !slices.Equal(got.FailedParts, want.FailedParts) ||
 		!slices.Equal(got.Notes, want.Notes) {
 		t.Errorf("the faults are\n%+v\nand in the whole report\n%+v", *got, want)
 	}

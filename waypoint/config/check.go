@@ -31,7 +31,9 @@ type Checker struct {
 
 // NewChecker returns a Checker that knows nothing.
 func NewChecker() *Checker {
-	return &Checker{seed: maphash.MakeSeed(), recentValid: map[uint64]struct{}{}, needsWalk: map[protoreflect.FullName]bool{}}
+	return &Checker{
+		seed: maphash.MakeSeed(), recentValid: map[uint64]struct{}{}, needsWalk: map[protoreflect.FullName]bool{},
+	}
 }
 
 // maxGood is how many parts are remembered in each of two generations. 10,000 services have 30,000 parts.

@@ -54,11 +54,16 @@ func TestCheckerMatchesUncachedValidation(t *testing.T) {
 	old := NewChecker()
 	checked, bad, all := 0, 0, trialCount(1500)
 	for seed := range uint64(all) {
-		res := Resources{Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters), Endpoints: maps.Clone(base.Endpoints)}
+		res := Resources{
+			Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters),
+			Endpoints: maps.Clone(base.Endpoints),
+		}
 		if seed > 0 {
 			corruptResources(res, seed)
 		}
-		for typeURL, set := range map[string]ResourceSet{TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints} {
+		for typeURL, set := range map[string]ResourceSet{
+			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
+		} {
 			for name, r := range set {
 				if seed > 0 && equalBytes(base.ByType(typeURL, false)[name].Raw, r.Raw) {
 					continue
@@ -69,7 +74,9 @@ func TestCheckerMatchesUncachedValidation(t *testing.T) {
 				before := base.ByType(typeURL, false)[name].Raw
 				replacing := NewChecker()
 				replacing.checkRaw(typeURL, name, before)
-				for variant, c := range map[string]*Checker{"new": NewChecker(), "old": old, "again": old, "replacing": replacing} {
+				for variant, c := range map[string]*Checker{
+					"new": NewChecker(), "old": old, "again": old, "replacing": replacing,
+				} {
 					var in []byte // what is in force
 					if variant == "replacing" {
 						in = before
@@ -77,11 +84,14 @@ func TestCheckerMatchesUncachedValidation(t *testing.T) {
 					accepted, got := c.Accept(typeURL, name, r, Resource{Raw: in})
 					got = append(got, chainErrors(accepted)...)
 					switch {
-					case err != nil && !slices.ContainsFunc(got, func(p *ValidationError) bool { return strings.HasPrefix(p.Reason, "not a valid ") }):
+					case err != nil && !slices.ContainsFunc(got, func(p *ValidationError) bool {
+						return strings.HasPrefix(p.Reason, "not a valid ")
+					}):
 						t.Errorf("seed %d, %s, %s checker: %v, and it does not decode", seed, name, variant, got)
 					case err != nil:
 					case len(got) < maxValidationErrors && formatErrors(got) != formatErrors(validateUncached(name, m)):
-						t.Errorf("seed %d, %s, %s checker:\n%s\nas a whole:\n%s", seed, name, variant, formatErrors(got), formatErrors(validateUncached(name, m)))
+						t.Errorf("seed %d, %s, %s checker:\n%s\nas a whole:\n%s", seed, name, variant,
+							formatErrors(got), formatErrors(validateUncached(name, m)))
 					}
 					if len(got) > 0 {
 						bad++
@@ -100,7 +110,8 @@ func TestCheckerCacheIsBounded(t *testing.T) {
 	for i := range uint64(3 * maxValidHashes) {
 		c.markValid(i)
 	}
-	if len(c.recentValid)+len(c.olderValid) > 2*maxValidHashes || c.isKnownValid(0) || !c.isKnownValid(3*maxValidHashes-1) || !c.isKnownValid(2*maxValidHashes) {
+	if len(c.recentValid)+len(c.olderValid) > 2*maxValidHashes || c.isKnownValid(0) ||
+		!c.isKnownValid(3*maxValidHashes-1) || !c.isKnownValid(2*maxValidHashes) {
 		t.Errorf("%d and %d are remembered", len(c.recentValid), len(c.olderValid))
 	}
 }
@@ -108,7 +119,9 @@ func TestCheckerCacheIsBounded(t *testing.T) {
 func BenchmarkCheck(b *testing.B) {
 	res := generateMesh(b, 10_000)
 	check := func(b *testing.B, c *Checker) {
-		for typeURL, set := range map[string]ResourceSet{TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints} {
+		for typeURL, set := range map[string]ResourceSet{
+			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
+		} {
 			for name, r := range set {
 				if ps := c.checkRaw(typeURL, name, r.Raw); len(ps) > 0 {
 					b.Fatal(name, ps)

@@ -109,7 +109,10 @@ func (g *resourceGraph) updateClusterBase(name string, r Resource) *compiledClus
 func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase {
 	failed := func(err error) *clusterBase {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
-		return &clusterBase{template: compiled.Cluster{Name: name, ConfigErr: err}, defaultSocket: &transportSocket{configErr: err}, securityUnknown: true}
+		return &clusterBase{
+			template: compiled.Cluster{Name: name, ConfigErr: err}, defaultSocket: &transportSocket{configErr: err},
+			securityUnknown: true,
+		}
 	}
 	own, rest, err := g.shared.split(raw, perClusterFields)
 	if err != nil {
@@ -139,7 +142,8 @@ func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase
 }
 
 // ownFields are what a cluster has of its own where many are alike: the services of a waypoint that have no DestinationRule.
-var perClusterFields = fieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config", "load_assignment", "metadata")
+var perClusterFields = fieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
+	"load_assignment", "metadata")
 
 // base compiles a Cluster without the fields that are its own. What cannot be compiled refuses the cluster as a whole: requests to
 // it get a 503.
@@ -201,7 +205,8 @@ func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
 // own returns a cluster like b with the fields of c that are its own.
 func (b *clusterBase) withPerClusterFields(c *clusterv3.Cluster) *clusterBase {
 	clone := *b
-	clone.template.Name, clone.template.AltStatName, clone.template.Metadata = c.GetName(), c.GetAltStatName(), c.GetMetadata()
+	clone.template.Name, clone.template.AltStatName, clone.template.Metadata = c.GetName(),
+		c.GetAltStatName(), c.GetMetadata()
 	if clone.discoveryType == clusterv3.Cluster_EDS {
 		clone.edsName = c.GetEdsClusterConfig().GetServiceName()
 		if clone.edsName == "" {
@@ -247,7 +252,8 @@ func (b *clusterBase) setServiceMetadata(m *corev3.Metadata) {
 	if list := istio["services"].GetListValue().GetValues(); len(list) > 0 {
 		s := list[0].GetStructValue().GetFields()
 		b.template.Service = telemetry.Service{
-			Host: s["host"].GetStringValue(), Name: s["name"].GetStringValue(), Namespace: s["namespace"].GetStringValue(),
+			Host: s["host"].GetStringValue(), Name: s["name"].GetStringValue(),
+			Namespace: s["namespace"].GetStringValue(),
 		}
 	}
 }
@@ -285,7 +291,9 @@ func (b *clusterBase) buildOriginalDst() *compiled.OriginalDst {
 	port := uint16(b.originalDstConfig.GetUpstreamPortOverride().GetValue())
 	layers := b.defaultSocket.hops
 	return &compiled.OriginalDst{
-		Hops:        func(dst netip.AddrPort) []compiled.Hop { return append(dialHops(withPort(dst, port)), layers...) },
+		Hops: func(dst netip.AddrPort) []compiled.Hop {
+			return append(dialHops(withPort(dst, port)), layers...)
+		},
 		DisplayName: func(dst netip.AddrPort) string { return withPort(dst, port).String() },
 	}
 }

@@ -66,7 +66,10 @@ type Compiler struct {
 
 // New returns a compiler without a past.
 func New(o Options) *Compiler {
-	return &Compiler{compileCache: newCompileCache(), opt: o, counter: newFieldCounter(), latest: &compiled.Config{Clusters: map[string]*compiled.Cluster{}}}
+	return &Compiler{
+		compileCache: newCompileCache(), opt: o, counter: newFieldCounter(),
+		latest: &compiled.Config{Clusters: map[string]*compiled.Cluster{}},
+	}
 }
 
 // Changes names resources that have come, changed or gone, by type URL.
@@ -135,10 +138,14 @@ func (c *Compiler) newGraph(res *Resources) *resourceGraph {
 
 // compileListeners compiles the listeners that are not what they were, nor made of the same.
 func (g *resourceGraph) compileListeners() {
-	maps.DeleteFunc(g.listeners, func(name string, _ *compiledListener) bool { _, exists := g.res.Listeners[name]; return !exists })
+	maps.DeleteFunc(g.listeners, func(name string, _ *compiledListener) bool {
+		_, exists := g.res.Listeners[name]
+		return !exists
+	})
 	for name, r := range g.res.Listeners {
 		old := g.listeners[name]
-		if old != nil && equalParts(old.rawParts, r.rawParts()) && !slices.ContainsFunc(old.chains, func(ch *compiledChain) bool { return !g.inputsUnchanged(&ch.inputs) }) {
+		if old != nil && equalParts(old.rawParts, r.rawParts()) &&
+			!slices.ContainsFunc(old.chains, func(ch *compiledChain) bool { return !g.inputsUnchanged(&ch.inputs) }) {
 			continue
 		}
 		g.listeners[name] = g.compileListener(name, r, old)

@@ -57,10 +57,15 @@ func (g *resourceGraph) findCycles(p *compiled.Config) {
 }
 
 // comesBack tells whether a tunnel that is at one listener can come to another.
-func canReach(at, to *compiled.InternalListener, next map[*compiled.InternalListener][]*compiled.InternalListener, seen map[*compiled.InternalListener]bool) bool {
+func canReach(
+	at, to *compiled.InternalListener, next map[*compiled.InternalListener][]*compiled.InternalListener,
+	seen map[*compiled.InternalListener]bool,
+) bool {
 	if seen[at] {
 		return false
 	}
 	seen[at] = true
-	return slices.ContainsFunc(next[at], func(d *compiled.InternalListener) bool { return d == to || canReach(d, to, next, seen) })
+	return slices.ContainsFunc(next[at], func(d *compiled.InternalListener) bool {
+		return d == to || canReach(d, to, next, seen)
+	})
 }

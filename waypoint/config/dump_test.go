@@ -74,7 +74,8 @@ func (d *configDumper) writeCluster(c *compiled.Cluster) {
 	if !c.Warm {
 		d.writeLine(1, "not warm")
 	}
-	d.writeLine(1, "connect=%v protocol=%v lb=%v panic=%v%%", c.ConnectTimeout, []string{"http/1.1", "http/2", "downstream"}[c.Protocol], c.LB.Policy, c.LB.PanicThreshold)
+	d.writeLine(1, "connect=%v protocol=%v lb=%v panic=%v%%", c.ConnectTimeout,
+		[]string{"http/1.1", "http/2", "downstream"}[c.Protocol], c.LB.Policy, c.LB.PanicThreshold)
 	if c.LB.LoadReports != nil {
 		d.writeLine(1, "load reports %+v", *c.LB.LoadReports)
 	}
@@ -82,7 +83,8 @@ func (d *configDumper) writeCluster(c *compiled.Cluster) {
 		d.writeLine(1, "ejects by errors %v, percentage %+v", o.ErrorStatuses, o.FailurePercentage)
 	}
 	for _, ep := range c.Endpoints {
-		d.writeLine(1, "endpoint %s priority=%d weight=%d health=%d workload=%q", ep.DisplayName, ep.Priority, ep.Weight, ep.Health, ep.Workload)
+		d.writeLine(1, "endpoint %s priority=%d weight=%d health=%d workload=%q", ep.DisplayName, ep.Priority,
+			ep.Weight, ep.Health, ep.Workload)
 		d.writeError(2, ep.ConfigErr)
 		d.writeHops(2, ep.Hops)
 	}
@@ -110,7 +112,8 @@ func (d *configDumper) writeHops(depth int, hops []compiled.Hop) {
 		case h.TLS != nil:
 			d.writeLine(depth, "TLS secrets %v", tlsSecretNames(h.TLS.Context))
 		case h.Connect != nil:
-			d.writeLine(depth, "CONNECT %s over %s idle=%v max=%d", h.Connect.Authority, h.Connect.Cluster, h.IdleTimeout, h.MaxRequests)
+			d.writeLine(depth, "CONNECT %s over %s idle=%v max=%d", h.Connect.Authority, h.Connect.Cluster,
+				h.IdleTimeout, h.MaxRequests)
 			for _, f := range h.Connect.Headers {
 				d.writeLine(depth+1, "%s: %s", f.Name, f.Value)
 			}
@@ -121,7 +124,8 @@ func (d *configDumper) writeHops(depth int, hops []compiled.Hop) {
 }
 
 func (d *configDumper) writeInternalListener(depth int, x *compiled.InternalListener) {
-	d.writeLine(depth, "dispatch %s original-dst=%v http-inspector=%v but %v, wait %v", x.Name, x.RestoresOriginalDst, x.HTTPInspector, x.HTTPInspectorDisabled, x.InspectTimeout)
+	d.writeLine(depth, "dispatch %s original-dst=%v http-inspector=%v but %v, wait %v", x.Name, x.RestoresOriginalDst,
+		x.HTTPInspector, x.HTTPInspectorDisabled, x.InspectTimeout)
 	d.writeError(depth+1, x.ConfigErr)
 	for _, a := range slices.Sorted(maps.Keys(x.Authorities)) {
 		d.writeLine(depth+1, "authority %s", a)

@@ -78,7 +78,9 @@ func (l *endpointBuilder) addCached(ep *compiled.Endpoint) {
 
 // sort puts them in the order of their priorities.
 func (l *endpointBuilder) sortByPriority() {
-	slices.SortStableFunc(l.cluster.Endpoints, func(x, y *compiled.Endpoint) int { return cmp.Compare(x.Priority, y.Priority) })
+	slices.SortStableFunc(l.cluster.Endpoints, func(x, y *compiled.Endpoint) int {
+		return cmp.Compare(x.Priority, y.Priority)
+	})
 }
 
 // endpoint maps everything but the way to the endpoint.
@@ -89,7 +91,8 @@ func (b *clusterBase) newEndpoint(loc *endpointv3.LocalityLbEndpoints, lb *endpo
 		Weight:   max(1, xdsvalue.Or(lb.GetLoadBalancingWeight(), 1)),
 		Priority: loc.GetPriority(),
 		Locality: compiled.Locality{
-			Region: loc.GetLocality().GetRegion(), Zone: loc.GetLocality().GetZone(), SubZone: loc.GetLocality().GetSubZone(),
+			Region: loc.GetLocality().GetRegion(), Zone: loc.GetLocality().GetZone(),
+			SubZone: loc.GetLocality().GetSubZone(),
 		},
 		LocalityWeight: loc.GetLoadBalancingWeight().GetValue(),
 		Hostname:       lb.GetEndpoint().GetHostname(),
@@ -149,7 +152,8 @@ func (l *endpointBuilder) resolveEndpoint(ep *compiled.Endpoint, lb *endpointv3.
 	case *corev3.Address_EnvoyInternalAddress:
 		return l.addInternalEndpoint(ep, a.EnvoyInternalAddress.GetServerListenerName(), t)
 	}
-	return fmt.Errorf("endpoint address %v: only socket_address and envoy_internal_address are supported", lb.GetEndpoint().GetAddress())
+	return fmt.Errorf("endpoint address %v: only socket_address and envoy_internal_address are supported",
+		lb.GetEndpoint().GetAddress())
 }
 
 func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, a *corev3.SocketAddress, t *transportSocket) error {
@@ -165,7 +169,8 @@ func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, a *corev3.Soc
 	}
 	ep.Hostname = cmp.Or(ep.Hostname, a.GetAddress())
 	ep.Hops = slices.Clone(t.hops) // the resolver puts the dial in front
-	c.DNS.Names = append(c.DNS.Names, compiled.DNSName{Host: a.GetAddress(), Port: uint16(a.GetPortValue()), Template: *ep})
+	c.DNS.Names = append(c.DNS.Names,
+		compiled.DNSName{Host: a.GetAddress(), Port: uint16(a.GetPortValue()), Template: *ep})
 	return nil
 }
 
@@ -176,7 +181,8 @@ func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener st
 	case to.internal == nil:
 		return fmt.Errorf("internal listener %q does not exist", listener)
 	case !l.singleEndpoint:
-		return fmt.Errorf("internal listener %q selects a filter chain per connection, so it must be the cluster's only endpoint", listener)
+		return fmt.Errorf("internal listener %q selects a filter chain per connection, so it must be the cluster's "+
+			"only endpoint", listener)
 	default:
 		l.cluster.InternalListener = to.internal
 		return nil
@@ -184,7 +190,9 @@ func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener st
 }
 
 // pathEndpoint computes the hops of an endpoint behind a forwarding internal listener.
-func (l *endpointBuilder) addForwardedEndpoint(ep *compiled.Endpoint, p *tunnelForwarder, t *transportSocket) (err error) {
+func (l *endpointBuilder) addForwardedEndpoint(
+	ep *compiled.Endpoint, p *tunnelForwarder, t *transportSocket,
+) (err error) {
 	env := forwardContext{endpointMetadata: ep.Metadata, socket: t}
 	if l.singleEndpoint && !t.passesMetadata(originalDstNamespace) {
 		l.cluster.OriginalDst, err = forwardToOriginalDst(p, t)
@@ -204,7 +212,9 @@ func (l *endpointBuilder) addForwardedEndpoint(ep *compiled.Endpoint, p *tunnelF
 // tunnelDst is for a cluster whose one endpoint says nothing of a destination (encap): it is the tunnel's own.
 func forwardToOriginalDst(p *tunnelForwarder, t *transportSocket) (*compiled.OriginalDst, error) {
 	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
-		h, err := p.computeHops(forwardContext{socket: t, filterState: map[string]filterStateValue{filter.OriginalDstLocalKey: {value: dst.String()}}})
+		h, err := p.computeHops(forwardContext{
+			socket: t, filterState: map[string]filterStateValue{filter.OriginalDstLocalKey: {value: dst.String()}},
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -236,7 +246,8 @@ func checkSocketAddress(a *corev3.SocketAddress, allowNames bool) error {
 		return fmt.Errorf("socket_address.resolver_name: unknown resolver %q", a.GetResolverName())
 	}
 	if _, err := netip.ParseAddr(a.GetAddress()); err != nil && !allowNames {
-		return fmt.Errorf("socket_address.address: %q is not an IP address; host names require a cluster of type STRICT_DNS or LOGICAL_DNS", a.GetAddress())
+		return fmt.Errorf("socket_address.address: %q is not an IP address; host names require a cluster of type "+
+			"STRICT_DNS or LOGICAL_DNS", a.GetAddress())
 	} else if a.GetAddress() == "" {
 		return errors.New("socket_address.address is empty")
 	}

@@ -58,19 +58,25 @@ func fakeOptions() Options {
 	}
 	per := func(m proto.Message) (any, error) { return m, nil }
 	o := Options{
-		Filters: filter.Registry{HTTP: map[string]filter.Compiler[filter.HTTP]{}, Network: map[string]filter.Compiler[filter.Network]{}},
+		Filters: filter.Registry{
+			HTTP: map[string]filter.Compiler[filter.HTTP]{}, Network: map[string]filter.Compiler[filter.Network]{},
+		},
 		CompileAccessLogs: func(l []*accesslogv3.AccessLog) ([]filter.AccessLog, []string, error) {
 			return make([]filter.AccessLog, len(l)), nil, nil
 		},
 		CompileTracer: func(*hcmv3.HttpConnectionManager) (*tracing.Tracer, []string, error) { return nil, nil, nil },
 	}
 	for _, t := range []string{
-		typeHTTPRBAC, "envoy.extensions.filters.http.set_filter_state.v3.Config", "envoy.extensions.filters.http.fault.v3.HTTPFault",
-		"envoy.extensions.filters.http.cors.v3.Cors", "stats.PluginConfig", "envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication",
+		typeHTTPRBAC, "envoy.extensions.filters.http.set_filter_state.v3.Config",
+		"envoy.extensions.filters.http.fault.v3.HTTPFault",
+		"envoy.extensions.filters.http.cors.v3.Cors", "stats.PluginConfig",
+		"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication",
 	} {
 		o.Filters.HTTP[t] = filter.Compiler[filter.HTTP]{New: h, NewRoute: per}
 	}
-	for _, t := range []string{typeNetworkRBAC, "envoy.extensions.filters.network.set_filter_state.v3.Config", "stats.PluginConfig"} {
+	for _, t := range []string{
+		typeNetworkRBAC, "envoy.extensions.filters.network.set_filter_state.v3.Config", "stats.PluginConfig",
+	} {
 		o.Filters.Network[t] = filter.Compiler[filter.Network]{New: n}
 	}
 	return o

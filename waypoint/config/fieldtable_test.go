@@ -75,7 +75,8 @@ func TestFieldTableCoversReachableMessages(t *testing.T) {
 			if fd.IsMap() {
 				below = fd.MapValue().Message()
 			}
-			if below == nil || below.ParentFile().Package() == "google.protobuf" || tab.ListedMessages[string(below.FullName())] {
+			if below == nil || below.ParentFile().Package() == "google.protobuf" ||
+				tab.ListedMessages[string(below.FullName())] {
 				continue
 			}
 			t.Errorf("%s is honoured, but there is no [%s]", r.Path, below.FullName())
@@ -86,7 +87,10 @@ func TestFieldTableCoversReachableMessages(t *testing.T) {
 // Every honoured field says where; the identifiers of packages that are here must exist, so that what is renamed or removed
 // takes its line along.
 func TestFieldTableNamesExistingIdentifiers(t *testing.T) {
-	known := map[string]map[string]bool{"config": declaredIdentifiers(t, "."), "compiled": declaredIdentifiers(t, "../compiled"), "route": declaredIdentifiers(t, "../route")}
+	known := map[string]map[string]bool{
+		"config": declaredIdentifiers(t, "."), "compiled": declaredIdentifiers(t, "../compiled"),
+		"route": declaredIdentifiers(t, "../route"),
+	}
 	tab := xdsfields.Load()
 	for _, path := range slices.Sorted(maps.Keys(tab.Rules)) {
 		r := tab.Rules[path]
@@ -160,7 +164,8 @@ func TestPerConnectionHeaderIsReported(t *testing.T) {
 		"%FILTER_STATE(my.own:PLAIN)%":                                  xdsfields.Reported,
 	} {
 		m := &tcpv3.TcpProxy{TunnelingConfig: &tcpv3.TcpProxy_TunnelingConfig{HeadersToAdd: []*corev3.HeaderValueOption{
-			{Header: &corev3.HeaderValue{Key: "plain", Value: "x"}}, {Header: &corev3.HeaderValue{Key: "baggage", Value: value}}}}}
+			{Header: &corev3.HeaderValue{Key: "plain", Value: "x"}},
+			{Header: &corev3.HeaderValue{Key: "baggage", Value: value}}}}}
 		got := xdsfields.Supported
 		for _, f := range newFieldCounter().countFields(newAnyDecoder(), m).unsupported {
 			if strings.HasPrefix(f.Path, path) {

@@ -34,7 +34,10 @@ type fieldCounter struct {
 }
 
 func newFieldCounter() *fieldCounter {
-	return &fieldCounter{table: xdsfields.Load(), rulesByField: map[protoreflect.FieldDescriptor]*xdsfields.Rule{}, rulesByPath: map[string]*xdsfields.Rule{}, sharedUsage: map[classCounts]*fieldUsage{}}
+	return &fieldCounter{
+		table: xdsfields.Load(), rulesByField: map[protoreflect.FieldDescriptor]*xdsfields.Rule{},
+		rulesByPath: map[string]*xdsfields.Rule{}, sharedUsage: map[classCounts]*fieldUsage{},
+	}
 }
 
 // tally is the census of one part of the configuration. It is immutable once taken.
@@ -100,7 +103,9 @@ func (c *fieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *fieldUsa
 		c.sharedUsage[t.counts] = t
 		return t
 	}
-	for _, r := range slices.SortedFunc(maps.Keys(w.unsupported), func(a, b *xdsfields.Rule) int { return cmp.Compare(a.Path, b.Path) }) {
+	for _, r := range slices.SortedFunc(maps.Keys(w.unsupported), func(a, b *xdsfields.Rule) int {
+		return cmp.Compare(a.Path, b.Path)
+	}) {
 		t.unsupported = append(t.unsupported, *w.unsupported[r])
 	}
 	return t
@@ -163,7 +168,9 @@ func (w *fieldWalker) walkMessage(m protoreflect.Message) {
 		return // Duration, wrappers and the like are values
 	}
 	if u := m.GetUnknown(); len(u) > 0 {
-		w.recordField(w.ruleForPath(string(name)+".(fields of a newer API)", name), func() string { return fmt.Sprintf("%d bytes", len(u)) })
+		w.recordField(w.ruleForPath(string(name)+".(fields of a newer API)", name), func() string {
+			return fmt.Sprintf("%d bytes", len(u))
+		})
 	}
 	m.Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		r := w.ruleForField(fd)
@@ -189,7 +196,10 @@ func (w *fieldWalker) walkField(fd protoreflect.FieldDescriptor, v protoreflect.
 	switch {
 	case fd.IsMap():
 		if fd.MapValue().Message() != nil {
-			v.Map().Range(func(_ protoreflect.MapKey, x protoreflect.Value) bool { w.walkMessage(x.Message()); return true })
+			v.Map().Range(func(_ protoreflect.MapKey, x protoreflect.Value) bool {
+				w.walkMessage(x.Message())
+				return true
+			})
 		}
 	case fd.Message() == nil:
 	case fd.IsList():
@@ -216,7 +226,8 @@ func (w *fieldWalker) walkAny(a *anypb.Any) {
 	}
 	if s, ok := e.Message.(*structpb.Struct); ok && e.Type != "google.protobuf.Struct" {
 		for key, v := range s.GetFields() {
-			w.recordField(w.ruleForPath("struct:"+e.Type+"."+key, protoreflect.FullName(e.Type)), func() string { return v.String() })
+			w.recordField(w.ruleForPath("struct:"+e.Type+"."+key, protoreflect.FullName(e.Type)),
+				func() string { return v.String() })
 		}
 		return
 	}
@@ -262,7 +273,8 @@ func formatScalar(fd protoreflect.FieldDescriptor, v protoreflect.Value) string 
 			return d.AsDuration().String()
 		}
 		if fd.Message().ParentFile().Package() == "google.protobuf" {
-			if x := m.Descriptor().Fields().ByName("value"); x != nil && x.Message() == nil && x.Kind() != protoreflect.BytesKind {
+			if x := m.Descriptor().Fields().ByName("value"); x != nil && x.Message() == nil &&
+				x.Kind() != protoreflect.BytesKind {
 				return m.Get(x).String()
 			}
 		}

@@ -47,7 +47,8 @@ func parseFormatString(s string) (formatString, error) {
 		switch {
 		case op == "DOWNSTREAM_LOCAL_ADDRESS":
 		case name == "DYNAMIC_METADATA" && strings.HasSuffix(op, ")"):
-		case name == "FILTER_STATE" && strings.HasSuffix(op, ")") && (len(p.args) == 1 || len(p.args) == 2 && p.args[1] == "PLAIN"):
+		case name == "FILTER_STATE" && strings.HasSuffix(op, ")") &&
+			(len(p.args) == 1 || len(p.args) == 2 && p.args[1] == "PLAIN"):
 		default:
 			return nil, fmt.Errorf("format operator %%%s%% is not supported for endpoints", op)
 		}
@@ -91,7 +92,9 @@ func (f formatString) isPerConnection() bool {
 }
 
 // pathStates is the filter state that istiod's paths set by themselves.
-var knownFilterStateKeys = map[string]bool{filter.OriginalDstLocalKey: true, "istio.double_hbone.hbone_target_address": true, "io.istio.baggage": true}
+var knownFilterStateKeys = map[string]bool{
+	filter.OriginalDstLocalKey: true, "istio.double_hbone.hbone_target_address": true, "io.istio.baggage": true,
+}
 
 // pathEnv is what the connection to an internal listener carries.
 type forwardContext struct {

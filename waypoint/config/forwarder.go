@@ -33,7 +33,9 @@ func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *any
 
 // compilePath compiles a listener that [isPath]. The cluster that it leads to is followed by [graph.follow]. baggage is what the proxy says
 // of itself where a filter asks for it.
-func (d *anyDecoder) compileForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, baggage string) *tunnelForwarder {
+func (d *anyDecoder) compileForwarder(
+	l *listenerv3.Listener, c *listenerv3.FilterChain, baggage string,
+) *tunnelForwarder {
 	p := &tunnelForwarder{listenerName: l.GetName()}
 	var errs []error
 	for _, f := range l.GetListenerFilters() {
@@ -45,7 +47,9 @@ func (d *anyDecoder) compileForwarder(l *listenerv3.Listener, c *listenerv3.Filt
 			p.restoresOriginalDst = true
 		case e.Type == typeHTTPInspector: // nothing here asks what it saw
 		default:
-			errs = append(errs, fmt.Errorf("listener_filters %q: %s is not supported on a listener that forwards to a tunnel", f.GetName(), e.Type))
+			errs = append(errs,
+				fmt.Errorf("listener_filters %q: %s is not supported on a listener that forwards to a tunnel",
+					f.GetName(), e.Type))
 		}
 	}
 	filters := c.GetFilters()
@@ -72,7 +76,8 @@ func (d *anyDecoder) compileForwarder(l *listenerv3.Listener, c *listenerv3.Filt
 			}
 			errs = append(errs, p.compileTunneling(m))
 		default:
-			errs = append(errs, fmt.Errorf("filters[%d] %q: %s is not supported on a listener that forwards to a tunnel", i, f.GetName(), e.Type))
+			errs = append(errs, fmt.Errorf(
+				"filters[%d] %q: %s is not supported on a listener that forwards to a tunnel", i, f.GetName(), e.Type))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -102,7 +107,8 @@ func (p *tunnelForwarder) addFilterState(m *setstatev3.Config) error {
 		}
 		share := v.GetSharedWithUpstream().Number()
 		p.stateEntries = append(p.stateEntries, filterStateEntry{
-			key: v.GetObjectKey(), value: f, skipEmpty: v.GetSkipIfEmpty(), shareUpstream: share != 0, transitive: share == 2,
+			key: v.GetObjectKey(), value: f, skipEmpty: v.GetSkipIfEmpty(), shareUpstream: share != 0,
+			transitive: share == 2,
 		})
 	}
 	return nil
@@ -148,11 +154,17 @@ func (g *resourceGraph) resolveInternalListeners() {
 func (g *resourceGraph) resolveForwarder(name string, visiting []string) *tunnelForwarder {
 	if slices.Contains(visiting, name) {
 		cycle := append(slices.Clone(visiting), name)
-		return &tunnelForwarder{listenerName: name, err: fmt.Errorf("internal listeners form a routing loop: %s", strings.Join(cycle, " → "))}
+		return &tunnelForwarder{
+			listenerName: name,
+			err:          fmt.Errorf("internal listeners form a routing loop: %s", strings.Join(cycle, " → ")),
+		}
 	}
 	ls := g.listeners[name]
 	if ls == nil || ls.unresolvedForwarder == nil {
-		return &tunnelForwarder{listenerName: name, err: fmt.Errorf("internal listener %q does not exist, or does not forward to a tunnel", name)}
+		return &tunnelForwarder{
+			listenerName: name,
+			err:          fmt.Errorf("internal listener %q does not exist, or does not forward to a tunnel", name),
+		}
 	}
 	if t, ok := g.listenerTargets[name]; ok {
 		return t.forwarder
@@ -161,7 +173,9 @@ func (g *resourceGraph) resolveForwarder(name string, visiting []string) *tunnel
 	if p.err == nil {
 		p.err = g.resolveForwarderCluster(&p, append(visiting, name))
 	}
-	if last := ls.forwarder; last == nil || last.cluster.base != p.cluster.base || last.cluster.nextForwarder != p.cluster.nextForwarder || !equalBytes(last.cluster.rawAssignment, p.cluster.rawAssignment) ||
+	if last := ls.forwarder; last == nil || last.cluster.base != p.cluster.base ||
+		last.cluster.nextForwarder != p.cluster.nextForwarder ||
+		!equalBytes(last.cluster.rawAssignment, p.cluster.rawAssignment) ||
 		fmt.Sprint(last.err) != fmt.Sprint(p.err) {
 		ls.forwarder = &p
 	}
@@ -222,7 +236,8 @@ func onlyEndpoint(cla *endpointv3.ClusterLoadAssignment) (*endpointv3.LbEndpoint
 		all = append(all, loc.GetLbEndpoints()...)
 	}
 	if len(all) != 1 {
-		return nil, fmt.Errorf("found %d endpoints, but a cluster that an internal listener tunnels to must have exactly one; check any EnvoyFilter that patches it", len(all))
+		return nil, fmt.Errorf("found %d endpoints, but a cluster that an internal listener tunnels to must have "+
+			"exactly one; check any EnvoyFilter that patches it", len(all))
 	}
 	return all[0], nil
 }

@@ -115,9 +115,12 @@ func (p *tunnelForwarder) computeHops(e forwardContext) ([]compiled.Hop, error) 
 	hops = append(hops, p.cluster.socket.hops...)
 	authority, ok := p.authority.eval(&e)
 	if !ok || authority == "" {
-		return nil, fmt.Errorf("listener %q: tunneling_config.hostname is empty for this endpoint because its metadata has no destination", p.listenerName)
+		return nil, fmt.Errorf("listener %q: tunneling_config.hostname is empty for this endpoint because its "+
+			"metadata has no destination", p.listenerName)
 	}
-	c := &compiled.ConnectRequest{Authority: authority, UsePost: p.usePost, WantsPeerInfo: p.wantsPeerInfo, Cluster: p.cluster.name}
+	c := &compiled.ConnectRequest{
+		Authority: authority, UsePost: p.usePost, WantsPeerInfo: p.wantsPeerInfo, Cluster: p.cluster.name,
+	}
 	for _, h := range p.headers {
 		v, ok := h.value.eval(&e)
 		if !ok { // "-", which Envoy would send, says nothing
@@ -126,7 +129,9 @@ func (p *tunnelForwarder) computeHops(e forwardContext) ([]compiled.Hop, error) 
 		c.Headers = append(c.Headers, header.Field{Name: h.name, Value: v, ID: header.Lookup(h.name)})
 	}
 	to := &p.cluster.base.template
-	return append(hops, compiled.Hop{Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests}), nil
+	return append(hops, compiled.Hop{
+		Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests,
+	}), nil
 }
 
 // reach returns the hops up to the path's cluster.
@@ -134,7 +139,9 @@ func (p *tunnelForwarder) hopsToCluster(e forwardContext, shared map[string]filt
 	c := &p.cluster
 	switch {
 	case c.nextForwarder != nil:
-		return c.nextForwarder.computeHops(forwardContext{endpointMetadata: c.nextMetadata, socket: c.socket, filterState: shared})
+		return c.nextForwarder.computeHops(forwardContext{
+			endpointMetadata: c.nextMetadata, socket: c.socket, filterState: shared,
+		})
 	case c.dialAddr != "":
 		return []compiled.Hop{{Dial: c.dialAddr}}, nil
 	}

@@ -51,7 +51,10 @@ func FuzzCompile(f *testing.F) {
 	}
 	base := loadSamples(f)
 	f.Fuzz(func(t *testing.T, seed uint64, raw []byte) {
-		res := Resources{Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters), Endpoints: maps.Clone(base.Endpoints)}
+		res := Resources{
+			Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters),
+			Endpoints: maps.Clone(base.Endpoints),
+		}
 		corruptResources(res, seed)
 		if len(raw) > 0 {
 			res.Listeners["main_internal"] = Resource{Raw: raw}
@@ -62,7 +65,9 @@ func FuzzCompile(f *testing.F) {
 		p, _ := c.Compile(res)
 		checkRBACFiltersPresent(t, res, c)
 		checkFailedPartsUnusable(t, p)
-		for typeURL, set := range map[string]ResourceSet{TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints} {
+		for typeURL, set := range map[string]ResourceSet{
+			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
+		} {
 			for name, r := range set {
 				if m := NewMessage(typeURL); proto.Unmarshal(r.Raw, m) == nil {
 					validateUncached(name, m) // only: no panic
@@ -123,7 +128,8 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 				}
 			}
 			if gotNet != wantNet || gotHTTP != wantHTTP {
-				t.Errorf("listener %s, chain %q: RBAC filters %d+%d, want %d+%d", name, out.Name, gotNet, gotHTTP, wantNet, wantHTTP)
+				t.Errorf("listener %s, chain %q: RBAC filters %d+%d, want %d+%d", name, out.Name, gotNet, gotHTTP,
+					wantNet, wantHTTP)
 			}
 		}
 	}
@@ -134,7 +140,8 @@ func checkFailedPartsUnusable(t *testing.T, p *compiled.Config) {
 	for _, c := range p.Clusters {
 		for _, ep := range c.Endpoints {
 			if ep.ConfigErr == nil && len(ep.Hops) == 0 || ep.ConfigErr != nil && len(ep.Hops) > 0 {
-				t.Errorf("cluster %s, endpoint %s: refused %v with hops %v", c.Name, ep.DisplayName, ep.ConfigErr, ep.Hops)
+				t.Errorf("cluster %s, endpoint %s: refused %v with hops %v", c.Name, ep.DisplayName,
+					ep.ConfigErr, ep.Hops)
 			}
 		}
 		if c.InternalListener == nil || c.InternalListener.ConfigErr != nil {

@@ -40,7 +40,9 @@ func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
 		where, _, _ := strings.Cut(r.Reason, ": ")
 		where, _, _ = strings.Cut(where, " + ")
 		if where == "fields" {
-			if fd := findMessageDescriptor(t, path[:strings.LastIndexByte(path, '.')]).Fields().ByName(protoreflect.Name(path[strings.LastIndexByte(path, '.')+1:])); fd.Message() == nil {
+			if fd := findMessageDescriptor(t, path[:strings.LastIndexByte(path,
+				'.')]).Fields().ByName(protoreflect.Name(path[strings.LastIndexByte(path, '.')+
+				1:])); fd.Message() == nil {
 				t.Errorf("%s: is no message, and has no fields to look at", path)
 			}
 			continue
@@ -146,7 +148,8 @@ var cachedPackageIndex *packageIndex
 func loadPackages(t *testing.T) *packageIndex {
 	t.Helper()
 	// Compiled as make test does it, which has done most of it by now.
-	cmd := exec.Command("go", "list", "-gcflags=all=-dwarf=false", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,Imports",
+	cmd := exec.Command("go", "list", "-gcflags=all=-dwarf=false", "-export", "-deps",
+		"-json=ImportPath,Dir,Export,GoFiles,Imports",
 		modulePath+"waypoint/...", modulePath+"telemetry/...")
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
@@ -165,7 +168,9 @@ func loadPackages(t *testing.T) *packageIndex {
 	}
 	l := &packageIndex{imports: map[string][]string{}, usedNames: map[string]map[string]bool{}}
 	fset := token.NewFileSet()
-	imp := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(all[path].Export) })
+	imp := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
+		return os.Open(all[path].Export)
+	})
 	for path, p := range all {
 		if strings.HasPrefix(path, modulePath) {
 			l.imports[path] = p.Imports
@@ -202,7 +207,10 @@ func collectUsedNames(t *testing.T, fset *token.FileSet, imp types.Importer, p *
 		}
 		files = append(files, f)
 	}
-	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}, Uses: map[*ast.Ident]types.Object{}, Selections: map[*ast.SelectorExpr]*types.Selection{}}
+	info := &types.Info{
+		Types: map[ast.Expr]types.TypeAndValue{}, Uses: map[*ast.Ident]types.Object{},
+		Selections: map[*ast.SelectorExpr]*types.Selection{},
+	}
 	conf := types.Config{Importer: imp}
 	if _, err := conf.Check(p.ImportPath, fset, files, info); err != nil {
 		t.Fatal(err)

@@ -63,7 +63,10 @@ func (c *chainCompiler) compileManager(raw []byte) {
 
 // compileManager returns a compiler of its own, which has collected what is to be said of the manager.
 func (c *chainCompiler) compileSharedManager(raw []byte) *chainCompiler {
-	x := &chainCompiler{anyDecoder: newAnyDecoder(), reader: &inputReader{resourceGraph: c.reader.resourceGraph}, chain: &compiledChain{result: &compiled.Chain{}}}
+	x := &chainCompiler{
+		anyDecoder: newAnyDecoder(), reader: &inputReader{resourceGraph: c.reader.resourceGraph},
+		chain: &compiledChain{result: &compiled.Chain{}},
+	}
 	manager := &hcmv3.HttpConnectionManager{}
 	if err := proto.Unmarshal(raw, manager); err != nil {
 		x.fail("not a valid %s: %w", typeHCM, err)

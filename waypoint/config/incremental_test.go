@@ -48,7 +48,8 @@ func chainsByName(p *compiled.Config) map[string]*compiled.Chain {
 
 // A push makes anew what it touches. Everything else in the Program is the same pointer as before.
 func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
-	const service7000, service9000 = "inbound-vip|7000|http|helloworld.default.svc.cluster.local", "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
+	const service7000, service9000 = "inbound-vip|7000|http|helloworld.default.svc.cluster.local",
+		"inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 	for _, push := range []struct {
 		desc       string
 		typeURL    string
@@ -57,12 +58,15 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 		recompiled []string
 	}{
 		{"a service has an endpoint less", TypeEndpoint, hello5000, func(s ResourceSet) {
-			editResource(t, s, hello5000, &endpointv3.ClusterLoadAssignment{}, func(m *endpointv3.ClusterLoadAssignment) {
-				m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
-			})
+			editResource(t, s, hello5000, &endpointv3.ClusterLoadAssignment{},
+				func(m *endpointv3.ClusterLoadAssignment) {
+					m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
+				})
 		}, []string{"cluster " + hello5000}},
 		{"a service has another connect timeout", TypeCluster, hello5000, func(s ResourceSet) {
-			editResource(t, s, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) { m.ConnectTimeout = durationpb.New(time.Minute) })
+			editResource(t, s, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+				m.ConnectTimeout = durationpb.New(time.Minute)
+			})
 		}, []string{"cluster " + hello5000}},
 		{"a filter of a service has another name", TypeListener, "main_internal", func(s ResourceSet) {
 			editResource(t, s, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
@@ -74,13 +78,22 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 			})
 		}, []string{"chain " + hello5000, "cluster main_internal"}}, // the cluster leads to the listener
 		{"tunnels lead to another port", TypeCluster, "connect_originate", func(s ResourceSet) {
-			editResource(t, s, "connect_originate", &clusterv3.Cluster{}, func(m *clusterv3.Cluster) { m.GetOriginalDstLbConfig().UpstreamPortOverride.Value = 15009 })
-		}, []string{"cluster connect_originate", "cluster encap", "cluster " + hello5000, "cluster " + service7000, "cluster " + service9000}},
+			editResource(t, s, "connect_originate", &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+				m.GetOriginalDstLbConfig().UpstreamPortOverride.Value = 15009
+			})
+		}, []string{
+			"cluster connect_originate", "cluster encap", "cluster " + hello5000, "cluster " + service7000,
+			"cluster " + service9000,
+		}},
 		{"tunnels begin in another way", TypeListener, "connect_originate", func(s ResourceSet) {
-			editResource(t, s, "connect_originate", &listenerv3.Listener{}, func(l *listenerv3.Listener) { l.FilterChains[0].Filters[0].Name = "x" })
+			editResource(t, s, "connect_originate", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
+				l.FilterChains[0].Filters[0].Name = "x"
+			})
 		}, []string{"cluster encap", "cluster " + hello5000, "cluster " + service7000, "cluster " + service9000}},
 		{"the HBONE port has another filter name", TypeListener, "connect_terminate", func(s ResourceSet) {
-			editResource(t, s, "connect_terminate", &listenerv3.Listener{}, func(l *listenerv3.Listener) { l.FilterChains[0].Filters[0].Name = "x" })
+			editResource(t, s, "connect_terminate", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
+				l.FilterChains[0].Filters[0].Name = "x"
+			})
 		}, []string{"listener connect_terminate"}},
 		{"a service goes", TypeCluster, hello5000, func(s ResourceSet) { delete(s, hello5000) }, nil},
 		{"everything comes again as it was", TypeListener, "main_internal", func(s ResourceSet) {
@@ -107,7 +120,8 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 				t.Errorf("%s: the Program before has changed, or has the same version", push.desc)
 			}
 			if want, _ := New(fakeOptions()).Compile(res); dumpConfig(now) != dumpConfig(want) {
-				t.Errorf("%s: it is not what the resources say:\n%s", push.desc, firstDifference(dumpConfig(want), dumpConfig(now)))
+				t.Errorf("%s: it is not what the resources say:\n%s", push.desc,
+					firstDifference(dumpConfig(want), dumpConfig(now)))
 			}
 		}
 	}
@@ -165,7 +179,8 @@ func TestRemovedResourcesAreForgotten(t *testing.T) {
 	if p.Clusters[hello5000] != nil || slices.Contains(c.EDSNames(), hello5000) {
 		t.Error("the cluster is still there")
 	}
-	if ep := p.Clusters["inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"].Endpoints[0]; ep.ConfigErr == nil || len(ep.Hops) > 0 {
+	if ep := p.Clusters["inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"].Endpoints[0]; ep.ConfigErr ==
+		nil || len(ep.Hops) > 0 {
 		t.Error("the endpoint still has a way")
 	}
 	if p, _ = c.Compile(Resources{}); len(p.Clusters)+len(p.Listeners) != 0 || len(c.SecretNames()) != 0 {

@@ -85,7 +85,8 @@ func (b *clusterBase) adoptSecurity(newest *clusterBase) bool {
 	}
 	b.defaultSocket, b.socketMatches = newest.defaultSocket, newest.socketMatches
 	b.secrets, b.template.SendsProxyHeader = newest.secrets, newest.template.SendsProxyHeader
-	b.template.AutoSNI, b.template.AutoSANValidation, b.template.SNIHeader = newest.template.AutoSNI, newest.template.AutoSANValidation, newest.template.SNIHeader
+	b.template.AutoSNI, b.template.AutoSANValidation, b.template.SNIHeader = newest.template.AutoSNI,
+		newest.template.AutoSANValidation, newest.template.SNIHeader
 	if b.template.DynamicDNS != nil {
 		own := *b.template.DynamicDNS
 		b.template.DynamicDNS = &own
@@ -109,7 +110,8 @@ func (b *clusterBase) securityKey() string {
 			s.WriteByte('/')
 		}
 	}
-	fmt.Fprint(&s, b.template.AutoSANValidation, b.template.AutoSNI && b.template.AutoSANValidation, b.template.SNIHeader)
+	fmt.Fprint(&s, b.template.AutoSANValidation, b.template.AutoSNI && b.template.AutoSANValidation,
+		b.template.SNIHeader)
 	writeHops(b.defaultSocket.hops)
 	for _, m := range b.socketMatches {
 		fmt.Fprintf(&s, "|%q ", m.criteria) // in the order of its keys
@@ -142,7 +144,8 @@ func (g *resourceGraph) checkSecrets(secrets []SecretRef) error {
 
 // secretsCame tells whether a cluster has waited for secrets that are there by now, or for long enough.
 func (g *resourceGraph) isSecretWaitOver(b *clusterBase) bool {
-	return b.lastGood != nil && len(b.lastGood.awaitedSecrets) > 0 && (b.lastGood.isExpired() || g.checkSecrets(b.lastGood.awaitedSecrets) == nil)
+	return b.lastGood != nil && len(b.lastGood.awaitedSecrets) > 0 &&
+		(b.lastGood.isExpired() || g.checkSecrets(b.lastGood.awaitedSecrets) == nil)
 }
 
 // Waits returns when the next wait of a cluster for its secrets, or of a warming

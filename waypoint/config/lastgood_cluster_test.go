@@ -33,13 +33,17 @@ func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 	c, res := New(fakeOptions()), loadSamples(t)
 	good, _ := c.Compile(res)
 	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
-		m.ClusterDiscoveryType = &clusterv3.Cluster_ClusterType{ClusterType: &clusterv3.Cluster_CustomClusterType{Name: "typo"}}
+		m.ClusterDiscoveryType = &clusterv3.Cluster_ClusterType{
+			ClusterType: &clusterv3.Cluster_CustomClusterType{Name: "typo"},
+		}
 	})
-	editResource(t, res.Endpoints, hello5000, &endpointv3.ClusterLoadAssignment{}, func(m *endpointv3.ClusterLoadAssignment) {
-		m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
-	})
+	editResource(t, res.Endpoints, hello5000, &endpointv3.ClusterLoadAssignment{},
+		func(m *endpointv3.ClusterLoadAssignment) {
+			m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
+		})
 	p, report := c.Compile(res)
-	if x := p.Clusters[hello5000]; x.ConfigErr != nil || c.clusters[hello5000].base.discoveryType != clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[hello5000].Endpoints) != 2 {
+	if x := p.Clusters[hello5000]; x.ConfigErr != nil || c.clusters[hello5000].base.discoveryType !=
+		clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[hello5000].Endpoints) != 2 {
 		t.Errorf("%+v", x)
 	}
 	if b := requireLastGood(t, report); b.TypeURL != TypeCluster || b.Name != hello5000 {
@@ -64,14 +68,19 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 	c, res := New(o), loadSamples(t)
 	c.Compile(res)
 	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
-		tls := &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t, &tlsv3.UpstreamTlsContext{
-			CommonTlsContext: &tlsv3.CommonTlsContext{ValidationContextType: &tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig{
-				ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: "file-root:/missing.pem"}}}})}}
-		m.TransportSocketMatches = append(m.TransportSocketMatches, &clusterv3.Cluster_TransportSocketMatch{Name: "new", TransportSocket: tls})
+		tls := &corev3.TransportSocket{Name: "tls",
+			ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t, &tlsv3.UpstreamTlsContext{
+				CommonTlsContext: &tlsv3.CommonTlsContext{
+					ValidationContextType: &tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig{
+						ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: "file-root:/missing.pem"}},
+				}})}}
+		m.TransportSocketMatches = append(m.TransportSocketMatches,
+			&clusterv3.Cluster_TransportSocketMatch{Name: "new", TransportSocket: tls})
 	})
 	p, report := c.CompileChanged(res, Changes{TypeCluster: {hello5000}}), c.Report()
 	checkFaultsComplete(t, c)
-	if b := requireLastGood(t, report); !strings.Contains(b.Reason, "missing.pem") || p.Clusters[hello5000].ConfigErr != nil {
+	if b := requireLastGood(t, report); !strings.Contains(b.Reason, "missing.pem") ||
+		p.Clusters[hello5000].ConfigErr != nil {
 		t.Errorf("%+v", b)
 	}
 	if !slices.ContainsFunc(c.SecretNames(), func(s SecretRef) bool { return s.Name == "file-root:/missing.pem" }) {
@@ -85,7 +94,8 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 	p, report = c.CompileChanged(res, Changes{}), c.Report()
 	checkFaultsComplete(t, c)
 	// The endpoints' part of it is bad in another way: this TLS context takes the place of the one that tells the tunnel where to go.
-	if slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool { return b.UsesLastGood }) || p.Clusters[hello5000] == held {
+	if slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool { return b.UsesLastGood }) ||
+		p.Clusters[hello5000] == held {
 		t.Errorf("the secret has come: %+v", report.Unapplied)
 	}
 }
@@ -93,11 +103,16 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 // An option of a listener that cannot be honoured could refuse connections: it holds for all that the listener serves, also where another one served
 // before. istiod is told.
 func TestUnsupportedListenerFailsClosed(t *testing.T) {
-	typo := &listenerv3.ListenerFilter{Name: "typo", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, "example.com.Typo")}}
+	typo := &listenerv3.ListenerFilter{
+		Name:       "typo",
+		ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, "example.com.Typo")},
+	}
 	for _, name := range []string{"main_internal", "connect_terminate", "connect_originate"} {
 		c, res := New(fakeOptions()), loadSamples(t)
 		c.Compile(res)
-		editResource(t, res.Listeners, name, &listenerv3.Listener{}, func(l *listenerv3.Listener) { l.ListenerFilters = append(l.ListenerFilters, typo) })
+		editResource(t, res.Listeners, name, &listenerv3.Listener{}, func(l *listenerv3.Listener) {
+			l.ListenerFilters = append(l.ListenerFilters, typo)
+		})
 		p, report := c.Compile(res)
 		fresh, _ := New(fakeOptions()).Compile(res)
 		if got, want := dumpConfig(p), dumpConfig(fresh); got != want {
@@ -124,9 +139,12 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 	c, res := New(o), loadSamples(t)
 	c.Compile(res)
 	editResource(t, res.Clusters, "connect_originate", &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
-		m.TransportSocket = &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t, &tlsv3.UpstreamTlsContext{
-			CommonTlsContext: &tlsv3.CommonTlsContext{ValidationContextType: &tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig{
-				ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: "new-root"}}}})}}
+		m.TransportSocket = &corev3.TransportSocket{Name: "tls",
+			ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t, &tlsv3.UpstreamTlsContext{
+				CommonTlsContext: &tlsv3.CommonTlsContext{
+					ValidationContextType: &tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig{
+						ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: "new-root"}},
+				}})}}
 	})
 	trusts := func(p *compiled.Config) []string {
 		for _, h := range p.Clusters[hello5000].Endpoints[0].Hops {
@@ -151,13 +169,20 @@ func setClientCertificate(t *testing.T, res Resources, certificate string) {
 	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		inner := mustAny(t, &tlsv3.UpstreamTlsContext{CommonTlsContext: &tlsv3.CommonTlsContext{
 			TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{{Name: certificate}},
-			ValidationContextType: &tlsv3.CommonTlsContext_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{
-				TrustedCa: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: "root"}}}}}})
-		m.TransportSocket = &corev3.TransportSocket{Name: "internal_upstream", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t,
-			&internalv3.InternalUpstreamTransport{
-				PassthroughMetadata: []*internalv3.InternalUpstreamTransport_MetadataValueSource{{
-					Kind: &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Host_{Host: &metadatav3.MetadataKind_Host{}}}, Name: "envoy.filters.listener.original_dst"}},
-				TransportSocket: &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: inner}}})}}
+			ValidationContextType: &tlsv3.CommonTlsContext_ValidationContext{
+				ValidationContext: &tlsv3.CertificateValidationContext{
+					TrustedCa: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: "root"}}},
+			}}})
+		m.TransportSocket = &corev3.TransportSocket{Name: "internal_upstream",
+			ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t,
+				&internalv3.InternalUpstreamTransport{
+					PassthroughMetadata: []*internalv3.InternalUpstreamTransport_MetadataValueSource{{
+						Kind: &metadatav3.MetadataKind{
+							Kind: &metadatav3.MetadataKind_Host_{Host: &metadatav3.MetadataKind_Host{}},
+						}, Name: "envoy.filters.listener.original_dst"}},
+					TransportSocket: &corev3.TransportSocket{
+						Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: inner},
+					}})}}
 	})
 }
 
@@ -198,7 +223,8 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		if time.Sleep(wait / 2); !c.NextDeadline().Equal(time.Now()) {
 			t.Errorf("the wait ends in %v", time.Until(c.NextDeadline()))
 		}
-		if p := c.CompileChanged(res, Changes{}); !slices.Equal(lastHopSecrets(p), []string{"missing too"}) || wait != secretWaitTimeout {
+		if p := c.CompileChanged(res, Changes{}); !slices.Equal(lastHopSecrets(p), []string{"missing too"}) ||
+			wait != secretWaitTimeout {
 			t.Errorf("after %v: %v", wait, lastHopSecrets(p))
 		}
 		if !c.NextDeadline().IsZero() {
@@ -222,11 +248,16 @@ func TestLastGoodClusterUsesNewestTLS(t *testing.T) {
 		m.Filters = []*clusterv3.Filter{{Name: "unknown", TypedConfig: emptyTypedStruct(t, "example.com.Typo")}}
 	})
 	p, report := c.Compile(res)
-	if requireLastGood(t, report); !slices.Equal(lastHopSecrets(p), []string{"there"}) || p.Clusters[hello5000].ConfigErr != nil {
+	if requireLastGood(t, report); !slices.Equal(lastHopSecrets(p), []string{"there"}) ||
+		p.Clusters[hello5000].ConfigErr != nil {
 		t.Errorf("%v, refused %v", lastHopSecrets(p), p.Clusters[hello5000].ConfigErr)
 	}
 	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
-		m.TransportSocket = &corev3.TransportSocket{Name: "odd", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: emptyTypedStruct(t, "example.com.Typo")}}
+		m.TransportSocket = &corev3.TransportSocket{
+			Name: "odd", ConfigType: &corev3.TransportSocket_TypedConfig{
+				TypedConfig: emptyTypedStruct(t, "example.com.Typo"),
+			},
+		}
 	})
 	if p, _ = c.Compile(res); p.Clusters[hello5000].ConfigErr == nil {
 		t.Error("nobody knows what the endpoints are to be spoken to with, and yet they are")

@@ -142,5 +142,7 @@ func (g *resourceGraph) canNeverDeny(r *routev3.Route) bool {
 	if r.GetRoute() == nil || len(r.GetRoute().GetRateLimits()) > 0 || len(r.GetTypedPerFilterConfig()) > 0 {
 		return false
 	}
-	return !slices.ContainsFunc(g.counter.countFields(newAnyDecoder(), r).unsupported, func(f fieldOccurrence) bool { return f.Class == xdsfields.FailClosed })
+	return !slices.ContainsFunc(g.counter.countFields(newAnyDecoder(), r).unsupported, func(f fieldOccurrence) bool {
+		return f.Class == xdsfields.FailClosed
+	})
 }

@@ -73,9 +73,13 @@ func newHTTPFilter(t *testing.T, name string, config *anypb.Any) *hcmv3.HttpFilt
 
 func newDenyFilter(t *testing.T, name string, principal *rbacv3.Principal) *hcmv3.HttpFilter {
 	t.Helper()
-	return newHTTPFilter(t, name, mustAny(t, &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{
-		name: {Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: []*rbacv3.Principal{principal}},
-	}}}))
+	return newHTTPFilter(t, name,
+		mustAny(t, &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{
+			name: {
+				Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+				Principals:  []*rbacv3.Principal{principal},
+			},
+		}}}))
 }
 
 var anyPrincipal = &rbacv3.Principal{Identifier: &rbacv3.Principal_Any{Any: true}}
@@ -100,12 +104,15 @@ func directResponseRoute(path string, status uint32) *routev3.Route {
 	}
 }
 
-var invalidRegexMatch = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matchersv3.RegexMatcher{Regex: "/(("}}}
+var invalidRegexMatch = &routev3.RouteMatch{
+	PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matchersv3.RegexMatcher{Regex: "/(("}},
+}
 
 // mistyped is a route to hello5000 whose regular expression is none.
 func invalidRegexRoute(change ...func(*routev3.Route)) *routev3.Route {
-	r := &routev3.Route{Name: "mistyped", Match: invalidRegexMatch, Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-		ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: hello5000}}}}
+	r := &routev3.Route{Name: "mistyped", Match: invalidRegexMatch,
+		Action: &routev3.Route_Route{Route: &routev3.RouteAction{
+			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: hello5000}}}}
 	for _, c := range change {
 		c(r)
 	}
@@ -122,16 +129,28 @@ func TestPushMatchesFreshWaypoint(t *testing.T) {
 		serves string
 		change func(*hcmv3.HttpConnectionManager)
 	}{
-		"an unknown filter":       {none, prependFilters(typo)},
-		"passwords":               {none, prependFilters(newHTTPFilter(t, "basic", emptyTypedStruct(t, "envoy.extensions.filters.http.basic_auth.v3.BasicAuth")))},
-		"an external processor":   {none, prependFilters(newHTTPFilter(t, "ext", emptyTypedStruct(t, "envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")))},
+		"an unknown filter": {none, prependFilters(typo)},
+		"passwords": {
+			none, prependFilters(newHTTPFilter(t, "basic",
+				emptyTypedStruct(t, "envoy.extensions.filters.http.basic_auth.v3.BasicAuth"))),
+		},
+		"an external processor": {
+			none, prependFilters(newHTTPFilter(t, "ext",
+				emptyTypedStruct(t, "envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor"))),
+		},
 		"policy without its rest": {none, prependFilters(typo, newDenyFilter(t, "new", anyPrincipal))},
-		"a policy that is none":   {none, prependFilters(newHTTPFilter(t, "broken", mustAny(t, &httprbacv3.RBAC{Rules: &rbacv3.RBAC{}})))},
-		"a refusal beside a route that is not supported": {some, prependRoutes(directResponseRoute("/secret", 403), &routev3.Route{
-			Name: "odd", Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/odd"}},
-			Action: &routev3.Route_FilterAction{FilterAction: &routev3.FilterAction{}},
-		})},
-		"a filter that decides nothing":  {all, prependFilters(newHTTPFilter(t, "inert", emptyTypedStruct(t, "envoy.extensions.filters.http.grpc_stats.v3.FilterConfig")))},
+		"a policy that is none": {
+			none, prependFilters(newHTTPFilter(t, "broken", mustAny(t, &httprbacv3.RBAC{Rules: &rbacv3.RBAC{}}))),
+		},
+		"a refusal beside a route that is not supported": {some,
+			prependRoutes(directResponseRoute("/secret", 403), &routev3.Route{
+				Name: "odd", Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/odd"}},
+				Action: &routev3.Route_FilterAction{FilterAction: &routev3.FilterAction{}},
+			})},
+		"a filter that decides nothing": {
+			all, prependFilters(newHTTPFilter(t, "inert",
+				emptyTypedStruct(t, "envoy.extensions.filters.http.grpc_stats.v3.FilterConfig"))),
+		},
 		"an option that decides nothing": {all, func(m *hcmv3.HttpConnectionManager) { m.Via = "new" }},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -157,7 +176,8 @@ func TestPushMatchesFreshWaypoint(t *testing.T) {
 				t.Errorf("%s, want that %s: %+v", serves, x.serves, report.Unapplied)
 			}
 			if serves != all {
-				if b := report.Unapplied; len(b) != 1 || b[0].UsesLastGood || !b[0].NotifyIstiod || !strings.Contains(b[0].Resource, hello5000) || b[0].Reason == "" {
+				if b := report.Unapplied; len(b) != 1 || b[0].UsesLastGood || !b[0].NotifyIstiod ||
+					!strings.Contains(b[0].Resource, hello5000) || b[0].Reason == "" {
 					t.Errorf("the report has %+v", b)
 				}
 			}
@@ -189,28 +209,60 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 		change     func(*hcmv3.HttpConnectionManager)
 		equivalent func(*hcmv3.HttpConnectionManager) // serves as if this had been pushed; nil: it refuses
 	}{
-		"a new route":              {prependRoutes(invalidRegexRoute()), both()},
-		"a route from before":      {replaced, both()},
-		"beside a refusal":         {prependRoutes(invalidRegexRoute(), directResponseRoute("/secret", 403)), prependRoutes(directResponseRoute("/secret", 403))},
-		"beside new policy":        {both(replaced, prependFilters(newDenyFilter(t, "new", anyPrincipal))), prependFilters(newDenyFilter(t, "new", anyPrincipal))},
-		"beside an unknown filter": {both(replaced, prependFilters(newHTTPFilter(t, "typo", emptyTypedStruct(t, "example.com.Typo")))), nil},
-		"beside another mistake":   {both(replaced, func(m *hcmv3.HttpConnectionManager) { m.StatPrefix = "" }), nil},
-		"beside a new way in":      {prependRoutes(invalidRegexRoute(), invalidRegexRoute(func(r *routev3.Route) { r.Match = directResponseRoute("/x", 0).Match })), nil},
-		"where a route has gone":   {both(prependRoutes(invalidRegexRoute()), func(m *hcmv3.HttpConnectionManager) { v := m.GetRouteConfig().VirtualHosts[0]; v.Routes = v.Routes[:1] }), nil},
+		"a new route":         {prependRoutes(invalidRegexRoute()), both()},
+		"a route from before": {replaced, both()},
+		"beside a refusal": {
+			prependRoutes(invalidRegexRoute(), directResponseRoute("/secret", 403)),
+			prependRoutes(directResponseRoute("/secret", 403)),
+		},
+		"beside new policy": {
+			both(replaced, prependFilters(newDenyFilter(t, "new", anyPrincipal))),
+			prependFilters(newDenyFilter(t, "new", anyPrincipal)),
+		},
+		"beside an unknown filter": {
+			both(replaced, prependFilters(newHTTPFilter(t, "typo", emptyTypedStruct(t, "example.com.Typo")))), nil,
+		},
+		"beside another mistake": {both(replaced, func(m *hcmv3.HttpConnectionManager) { m.StatPrefix = "" }), nil},
+		"beside a new way in": {
+			prependRoutes(invalidRegexRoute(),
+				invalidRegexRoute(func(r *routev3.Route) { r.Match = directResponseRoute("/x", 0).Match })), nil,
+		},
+		"where a route has gone": {
+			both(prependRoutes(invalidRegexRoute()), func(m *hcmv3.HttpConnectionManager) {
+				v := m.GetRouteConfig().VirtualHosts[0]
+				v.Routes = v.Routes[:1]
+			}), nil,
+		},
 		"it has policy of its own": {prependRoutes(invalidRegexRoute(func(r *routev3.Route) {
 			r.TypedPerFilterConfig = map[string]*anypb.Any{"x": mustAny(t, &httprbacv3.RBACPerRoute{})}
 		})), nil},
-		"it would go to a subset":     {prependRoutes(invalidRegexRoute(func(r *routev3.Route) { r.GetRoute().MetadataMatch = &corev3.Metadata{} })), nil},
-		"it has a rate limit":         {prependRoutes(invalidRegexRoute(func(r *routev3.Route) { r.GetRoute().RateLimits = []*routev3.RateLimit{{}} })), nil},
-		"it would refuse":             {prependRoutes(invalidRegexRoute(func(r *routev3.Route) { r.Action = directResponseRoute("", 403).Action })), nil},
-		"beside other hosts' routing": {both(replaced, func(m *hcmv3.HttpConnectionManager) { m.GetRouteConfig().VirtualHosts[0].Domains = []string{"other"} }), nil},
+		"it would go to a subset": {
+			prependRoutes(invalidRegexRoute(func(r *routev3.Route) {
+				r.GetRoute().MetadataMatch = &corev3.Metadata{}
+			})), nil,
+		},
+		"it has a rate limit": {
+			prependRoutes(invalidRegexRoute(func(r *routev3.Route) {
+				r.GetRoute().RateLimits = []*routev3.RateLimit{{}}
+			})), nil,
+		},
+		"it would refuse": {
+			prependRoutes(invalidRegexRoute(func(r *routev3.Route) { r.Action = directResponseRoute("", 403).Action })),
+			nil,
+		},
+		"beside other hosts' routing": {
+			both(replaced, func(m *hcmv3.HttpConnectionManager) {
+				m.GetRouteConfig().VirtualHosts[0].Domains = []string{"other"}
+			}), nil,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPushSimulator(t)
 			p.compile()
 			p.editManager(hello5000, x.change)
 			chains, report := p.compile()
-			if len(report.Unapplied) != 1 || report.Unapplied[0].UsesLastGood != (x.equivalent != nil) || !report.Unapplied[0].NotifyIstiod {
+			if len(report.Unapplied) != 1 || report.Unapplied[0].UsesLastGood != (x.equivalent != nil) ||
+				!report.Unapplied[0].NotifyIstiod {
 				t.Errorf("the report has %+v", report.Unapplied)
 			}
 			if x.equivalent == nil {
@@ -225,17 +277,20 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 					t.Error(firstDifference(want, got))
 				}
 				held := chains[hello5000]
-				p.editManager("inbound-vip|7000|http|helloworld.default.svc.cluster.local", func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
+				p.editManager("inbound-vip|7000|http|helloworld.default.svc.cluster.local",
+					func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
 				if chains, _ = p.compile(); chains[hello5000] != held {
 					t.Error("a push that is about others changes it")
 				}
 				p.editManager(hello5000, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
-				if chains, _ = p.compile(); chains[hello5000].ConfigErr != nil || chains[hello5000].HTTP.ServerName != "newer" {
+				if chains, _ = p.compile(); chains[hello5000].ConfigErr != nil ||
+					chains[hello5000].HTTP.ServerName != "newer" {
 					t.Error("the next push with the same mistake takes it down, or is not in force")
 				}
 			}
 			fresh := &pushSimulator{t, New(fakeOptions()), NewChecker(), p.res}
-			if chains, report := fresh.compile(); chains[hello5000].ConfigErr == nil || len(report.Unapplied) != 1 || report.Unapplied[0].UsesLastGood {
+			if chains, report := fresh.compile(); chains[hello5000].ConfigErr == nil || len(report.Unapplied) != 1 ||
+				report.Unapplied[0].UsesLastGood {
 				t.Errorf("a new replica serves it: %+v", report.Unapplied)
 			}
 			p.res = loadSamples(t)
@@ -256,9 +311,12 @@ func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 		t.Fatal("nothing is held")
 	}
 	editResource(t, p.res.Listeners, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
-		l.FilterChains = slices.DeleteFunc(l.FilterChains, func(fc *listenerv3.FilterChain) bool { return fc.GetName() == hello5000 })
+		l.FilterChains = slices.DeleteFunc(l.FilterChains, func(fc *listenerv3.FilterChain) bool {
+			return fc.GetName() == hello5000
+		})
 	})
-	if _, report := p.compile(); slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool { return b.UsesLastGood }) {
+	if _, report := p.compile(); slices.ContainsFunc(report.Unapplied,
+		func(b UnappliedResource) bool { return b.UsesLastGood }) {
 		t.Errorf("it is still there: %+v", report.Unapplied)
 	}
 	p.res.Listeners["main_internal"] = broken

@@ -73,7 +73,9 @@ func lbFallbackNote(field string, policy any) string {
 
 // lbExtensions takes the first policy of a list that is known, as Envoy does. Those before it are noted, since Envoy may know them.
 // within: the list is that of a policy for localities.
-func (d *anyDecoder) compileLBPolicyList(lb *compiled.LBConfig, p *clusterv3.LoadBalancingPolicy, nested bool) (notes []string) {
+func (d *anyDecoder) compileLBPolicyList(
+	lb *compiled.LBConfig, p *clusterv3.LoadBalancingPolicy, nested bool,
+) (notes []string) {
 	found, unknown := false, ""
 	for _, one := range p.GetPolicies() {
 		a := one.GetTypedExtensionConfig().GetTypedConfig()
@@ -94,7 +96,8 @@ func (d *anyDecoder) compileLBPolicyList(lb *compiled.LBConfig, p *clusterv3.Loa
 	if !found {
 		notes = append(notes, lbFallbackNote("load_balancing_policy", cmp.Or(unknown, "an empty list")))
 	} else if unknown != "" {
-		notes = append(notes, fmt.Sprintf("load_balancing_policy: %s is not supported; using the next policy in the list", unknown))
+		notes = append(notes,
+			fmt.Sprintf("load_balancing_policy: %s is not supported; using the next policy in the list", unknown))
 	}
 	return notes
 }
@@ -161,11 +164,15 @@ func compileLoadReports(m *byloadv3.ClientSideWeightedRoundRobin) *compiled.Load
 }
 
 // slowStart fills in Envoy's defaults.
-func compileSlowStart(window *durationpb.Duration, aggression *corev3.RuntimeDouble, minWeight *typev3.Percent) *compiled.SlowStart {
+func compileSlowStart(
+	window *durationpb.Duration, aggression *corev3.RuntimeDouble, minWeight *typev3.Percent,
+) *compiled.SlowStart {
 	if window.AsDuration() <= 0 {
 		return nil
 	}
-	s := &compiled.SlowStart{Window: window.AsDuration(), Aggression: 1, MinWeight: min(max(xdsvalue.Or(minWeight, 10)/100, 0), 1)}
+	s := &compiled.SlowStart{
+		Window: window.AsDuration(), Aggression: 1, MinWeight: min(max(xdsvalue.Or(minWeight, 10)/100, 0), 1),
+	}
 	if a := aggression.GetDefaultValue(); a > 0 {
 		s.Aggression = a
 	}

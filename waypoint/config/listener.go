@@ -49,7 +49,9 @@ func (l *compiledListener) configErr() error {
 
 // listener compiles a Listener with its chains. old is what it was before: what would come out the same is taken from there.
 func (g *resourceGraph) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
-	out := &compiledListener{rawParts: r.rawParts(), everServed: old != nil && (old.everServed || old.configErr() == nil)}
+	out := &compiledListener{
+		rawParts: r.rawParts(), everServed: old != nil && (old.everServed || old.configErr() == nil),
+	}
 	l, chains, err := r.takeListener()
 	if err != nil { // it refuses wherever it may stand
 		out.socket = &compiled.Listener{Name: name, ConfigErr: err}
@@ -102,7 +104,9 @@ func (c *listenerCompiler) tryCompileForwarder(chain *rawChain) bool {
 
 // chains compiles filter_chains.
 func (c *listenerCompiler) compileChains(fields []rawChain) {
-	before := prevIndex[compiledChain]{parts: c.previous.filterChains(), keyOf: func(ch *compiledChain) string { return ch.name }}
+	before := prevIndex[compiledChain]{
+		parts: c.previous.filterChains(), keyOf: func(ch *compiledChain) string { return ch.name },
+	}
 	c.result.chains = make([]*compiledChain, 0, len(fields)+1)
 	for i := range fields {
 		raw := fields[i].message()
@@ -192,7 +196,9 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 	case len(chains) == 1 && (chains[0].isDefault || !chains[0].hasChainMatch):
 		out.Chain, out.TLS = chains[0].result, chains[0].tls
 	default:
-		errs = append(errs, fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port supports only a single catch-all chain", len(chains)))
+		errs = append(errs,
+			fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port "+
+				"supports only a single catch-all chain", len(chains)))
 	}
 	c.result.socket, c.result.usage = out, []*fieldUsage{c.counter.countFields(c.anyDecoder, l)}
 	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.usage...))...)
@@ -230,8 +236,11 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	}
 	chains := c.result.filterChains()
 	m := &matcherCompiler{
-		resourceGraph: c.resourceGraph, listener: c.result, decoder: c.anyDecoder, result: out, chainsByName: make(map[string]*compiledChain, len(chains)),
-		prevRanges: prevIndex[compiledRange]{parts: c.previous.ipRanges, keyOf: func(r *compiledRange) string { return r.raw }},
+		resourceGraph: c.resourceGraph, listener: c.result, decoder: c.anyDecoder, result: out,
+		chainsByName: make(map[string]*compiledChain, len(chains)),
+		prevRanges: prevIndex[compiledRange]{
+			parts: c.previous.ipRanges, keyOf: func(r *compiledRange) string { return r.raw },
+		},
 	}
 	matched := 0
 	for _, ch := range chains {
@@ -242,7 +251,8 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 			matched++
 		}
 		if ch.tls != nil {
-			errs = append(errs, fmt.Errorf("filter_chains %q: TLS termination inside a tunnel is not supported", ch.name))
+			errs = append(errs,
+				fmt.Errorf("filter_chains %q: TLS termination inside a tunnel is not supported", ch.name))
 		}
 	}
 	if def := c.result.defaultChain(); def != nil {
@@ -254,11 +264,13 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 		errs = append(errs, m.compile(l.GetFilterChainMatcher()))
 		slices.Sort(m.leafErrors) // its order is that of a map
 	case matched > 0:
-		errs = append(errs, errors.New("filter_chains: filter_chain_match is not supported on an internal listener; use filter_chain_matcher"))
+		errs = append(errs, errors.New(
+			"filter_chains: filter_chain_match is not supported on an internal listener; use filter_chain_matcher"))
 	case len(chains) == 1:
 		out.DefaultMatch = catchAllMatch(chains[0])
 	case len(chains) > 1:
-		errs = append(errs, fmt.Errorf("filter_chains: found %d chains but no filter_chain_matcher to select one", len(chains)))
+		errs = append(errs,
+			fmt.Errorf("filter_chains: found %d chains but no filter_chain_matcher to select one", len(chains)))
 	case out.DefaultMatch == nil:
 		errs = append(errs, errors.New("filter_chains: must not be empty"))
 	}

@@ -37,7 +37,8 @@ func (d *anyDecoder) compileListenerFilter(out *compiled.InternalListener, f *li
 	switch e.Type {
 	case typeOriginalDst:
 		if len(off) > 0 {
-			return fmt.Errorf("filter_disabled: the original destination filter cannot be disabled for individual ports")
+			return fmt.Errorf(
+				"filter_disabled: the original destination filter cannot be disabled for individual ports")
 		}
 		out.RestoresOriginalDst = true
 	case typeHTTPInspector:

@@ -65,13 +65,17 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 		}
 	}
 	for _, name := range types {
-		err := chainErrorForFilters(t, &hcmv3.HttpFilter{Name: "f", IsOptional: true, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, name)}})
+		err := chainErrorForFilters(t, &hcmv3.HttpFilter{
+			Name: "f", IsOptional: true,
+			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, name)},
+		})
 		if err == nil || !strings.Contains(err.Error(), name+" is not supported") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	inert := "envoy.extensions.filters.http.dynamic_forward_proxy.v3.FilterConfig"
-	if err := chainErrorForFilters(t, &hcmv3.HttpFilter{Name: "f", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, inert)}}); err != nil {
+	if err := chainErrorForFilters(t, &hcmv3.HttpFilter{Name: "f",
+		ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, inert)}}); err != nil {
 		t.Errorf("%s: %v", inert, err)
 	}
 }

@@ -17,7 +17,8 @@ func TestPrevIndexFindsPartsInAnyOrder(t *testing.T) {
 			e.parts = append(e.parts, &part)
 		}
 		for _, c := range now {
-			if got := e.find([]byte{byte(c)}); (got != nil) != strings.ContainsRune(before, c) || got != nil && *got != string(c) {
+			if got := e.find([]byte{byte(c)}); (got != nil) != strings.ContainsRune(before, c) ||
+				got != nil && *got != string(c) {
 				t.Errorf("%s: %c is found as %v", now, c, got)
 			}
 		}

@@ -169,7 +169,8 @@ func keyWithRoutes(key recheck.Key, name string, off bool, rc *routev3.RouteConf
 		for _, r := range v.GetRoutes() {
 			add(r.GetTypedPerFilterConfig(), host, r.GetMatch())
 			for _, w := range r.GetRoute().GetWeightedClusters().GetClusters() {
-				add(w.GetTypedPerFilterConfig(), host, r.GetMatch(), &routev3.WeightedCluster_ClusterWeight{Name: w.GetName()})
+				add(w.GetTypedPerFilterConfig(), host, r.GetMatch(),
+					&routev3.WeightedCluster_ClusterWeight{Name: w.GetName()})
 			}
 		}
 	}

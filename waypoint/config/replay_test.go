@@ -79,8 +79,10 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 				t.Fatalf("seed %d, after %v:\n%s%s", seed, trail, firstDifference(want, got), "")
 			}
 			older[p] = dumpConfig(p)
-			if !slices.Equal(c.EDSNames(), freshCompiler.EDSNames()) || !slices.Equal(c.SecretNames(), freshCompiler.SecretNames()) {
-				t.Fatalf("seed %d, after %v: names %v %v, want %v %v", seed, trail, c.EDSNames(), c.SecretNames(), freshCompiler.EDSNames(), freshCompiler.SecretNames())
+			if !slices.Equal(c.EDSNames(), freshCompiler.EDSNames()) ||
+				!slices.Equal(c.SecretNames(), freshCompiler.SecretNames()) {
+				t.Fatalf("seed %d, after %v: names %v %v, want %v %v", seed, trail, c.EDSNames(), c.SecretNames(),
+					freshCompiler.EDSNames(), freshCompiler.SecretNames())
 			}
 		}
 		for p, was := range older {

@@ -22,7 +22,10 @@ func compileCircuitBreakers(c *clusterv3.CircuitBreakers) compiled.CircuitBreake
 		out.MaxRequests = xdsvalue.Or(t.GetMaxRequests(), out.MaxRequests)
 		out.MaxRetries = xdsvalue.Or(t.GetMaxRetries(), out.MaxRetries)
 		if b := t.GetRetryBudget(); b != nil {
-			out.RetryBudget = &compiled.RetryBudget{Percent: xdsvalue.Or(b.GetBudgetPercent(), 20), MinConcurrency: xdsvalue.Or(b.GetMinRetryConcurrency(), 3)}
+			out.RetryBudget = &compiled.RetryBudget{
+				Percent:        xdsvalue.Or(b.GetBudgetPercent(), 20),
+				MinConcurrency: xdsvalue.Or(b.GetMinRetryConcurrency(), 3),
+			}
 		}
 		break // Envoy takes the first of a priority
 	}
@@ -47,7 +50,8 @@ func compileOutlierDetection(o *clusterv3.OutlierDetection) *compiled.OutlierDet
 		MaxEjectionPercent:            xdsvalue.Or(o.GetMaxEjectionPercent(), 10),
 		LimitsUnresponsive:            o.GetMaxEjectionPercent() != nil,
 	}
-	if enforce, local := o.GetEnforcingFailurePercentage().GetValue(), o.GetEnforcingFailurePercentageLocalOrigin().GetValue(); enforce+local > 0 {
+	if enforce, local := o.GetEnforcingFailurePercentage().GetValue(),
+		o.GetEnforcingFailurePercentageLocalOrigin().GetValue(); enforce+local > 0 {
 		out.FailurePercentage = &compiled.FailurePercentage{
 			Threshold:    xdsvalue.Or(o.GetFailurePercentageThreshold(), 85),
 			MinRequests:  xdsvalue.Or(o.GetFailurePercentageRequestVolume(), 50),

@@ -108,7 +108,8 @@ func (d *anyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTrans
 		case *metadatav3.MetadataKind_Cluster_:
 			// Only baggage reads cluster metadata across an internal connection; peers are known here without it.
 		default:
-			t.configErr = fmt.Errorf("passthrough_metadata %q: only the kinds host and cluster are supported", p.GetName())
+			t.configErr = fmt.Errorf("passthrough_metadata %q: only the kinds host and cluster are supported",
+				p.GetName())
 		}
 	}
 	return t
@@ -133,7 +134,8 @@ type SecretRef struct {
 
 // secretsOf are the secrets that a TLS context asks for by name.
 func referencedSecrets(c *tlsv3.CommonTlsContext) (out []SecretRef) {
-	roots := cmp.Or(c.GetValidationContextSdsSecretConfig(), c.GetCombinedValidationContext().GetValidationContextSdsSecretConfig())
+	roots := cmp.Or(c.GetValidationContextSdsSecretConfig(),
+		c.GetCombinedValidationContext().GetValidationContextSdsSecretConfig())
 	for _, s := range append(slices.Clip(c.GetTlsCertificateSdsSecretConfigs()), roots) {
 		if s != nil {
 			out = append(out, SecretRef{s.GetName(), s.GetSdsConfig().GetAds() != nil})

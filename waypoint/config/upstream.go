@@ -36,7 +36,8 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 	packed := c.GetTypedExtensionProtocolOptions()[httpOptionsKey]
 	if packed == nil {
 		//nolint:staticcheck // the deprecated fields are what Envoy falls back to
-		h1, h2, common, maxReq := c.GetHttpProtocolOptions(), c.GetHttp2ProtocolOptions(), c.GetCommonHttpProtocolOptions(), c.GetMaxRequestsPerConnection()
+		h1, h2, common, maxReq := c.GetHttpProtocolOptions(), c.GetHttp2ProtocolOptions(),
+			c.GetCommonHttpProtocolOptions(), c.GetMaxRequestsPerConnection()
 		if h2 != nil {
 			out.Protocol, out.HTTP2 = compiled.UpstreamHTTP2, compileHTTP2Settings(h2)
 		}
@@ -61,12 +62,15 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 			out.Outlier.ErrorStatuses = statuses
 		}
 		if statuses == nil {
-			notes = append(notes, "outlier_detection.error_matcher: only a list of status codes is supported; treating 5xx responses as errors")
+			notes = append(notes,
+				"outlier_detection.error_matcher: only a list of status codes is supported; treating 5xx "+
+					"responses as errors")
 		}
 	}
 	applyAutoSNI(out, o.GetUpstreamHttpProtocolOptions())
 	if c.GetUpstreamHttpProtocolOptions() != nil {
-		notes = append(notes, "upstream_http_protocol_options: ignored, as in Envoy, because typed_extension_protocol_options is set")
+		notes = append(notes,
+			"upstream_http_protocol_options: ignored, as in Envoy, because typed_extension_protocol_options is set")
 	}
 	switch p := o.GetUpstreamProtocolOptions().(type) {
 	case *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_:
@@ -79,10 +83,13 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 			return notes, errors.New("explicit_http_config: only HTTP/1.1 and HTTP/2 are supported upstream")
 		}
 	case *upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig:
-		out.Protocol, out.HTTP2 = compiled.UseDownstream, compileHTTP2Settings(p.UseDownstreamProtocolConfig.GetHttp2ProtocolOptions())
+		out.Protocol, out.HTTP2 = compiled.UseDownstream,
+			compileHTTP2Settings(p.UseDownstreamProtocolConfig.GetHttp2ProtocolOptions())
 		out.Headers.Case = d.compileHeaderCase(p.UseDownstreamProtocolConfig.GetHttpProtocolOptions())
 	default:
-		return notes, errors.New("HttpProtocolOptions: explicit_http_config or use_downstream_protocol_config is required; auto_config is not supported")
+		return notes,
+			errors.New("HttpProtocolOptions: explicit_http_config or use_downstream_protocol_config is required; " +
+				"auto_config is not supported")
 	}
 	return notes, nil
 }

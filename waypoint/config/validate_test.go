@@ -39,22 +39,26 @@ func TestInvalidResourcesAreRejected(t *testing.T) {
 		},
 		{
 			l + `address: {socket_address: {address: 1.2.3.4, port_value: 70000}}, filter_chains: [{filters: [{name: a}]}]}`,
-			"address.socket_address.port_value: 70000 is not a valid port|address.socket_address.port_value: value must be less than or equal to 65535",
+			"address.socket_address.port_value: 70000 is not a valid port|address.socket_address.port_value: value " +
+				"must be less than or equal to 65535",
 		},
 		{
 			l + `internal_listener: {}, filter_chain_matcher: {}, filter_chains: [{name: a, filters: [{name: a}]}, {name: a, filters: [{name: a}]}, {filters: [{name: a}]}]}`,
 			`filter_chains[1].name: duplicate name "a"|filter_chains[2].name: must not be empty, because filter_chain_matcher selects chains by name`,
 		},
 		{
-			l + `internal_listener: {}, filter_chains: [{filters: [{name: h, typed_config: {` + hcm + `, stat_prefix: x}}]}]}`,
+			l + `internal_listener: {}, filter_chains: [{filters: [{name: h, typed_config: {` + hcm +
+				`, stat_prefix: x}}]}]}`,
 			"filter_chains[0].filters[0].typed_config.route_specifier: value is required",
 		},
 		{
-			l + `internal_listener: {}, filter_chains: [{filters: [{name: h, typed_config: {` + hcm + `, stat_prefix: x, route_config: {virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {safe_regex: {regex: "a("}}, route: {cluster: c}}]}]}}}]}]}`,
+			l + `internal_listener: {}, filter_chains: [{filters: [{name: h, typed_config: {` + hcm +
+				`, stat_prefix: x, route_config: {virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {safe_regex: {regex: "a("}}, route: {cluster: c}}]}]}}}]}]}`,
 			"filter_chains[0].filters[0].typed_config.route_config.virtual_hosts[0].routes[0].match.safe_regex.regex: error parsing regexp: missing closing ): `a(`",
 		},
 		{
-			l + `internal_listener: {}, filter_chains: [{filters: [{name: h, typed_config: {` + hcm + `, codec_type: 77, stat_prefix: x, route_config: {}}}]}]}`,
+			l + `internal_listener: {}, filter_chains: [{filters: [{name: h, typed_config: {` + hcm +
+				`, codec_type: 77, stat_prefix: x, route_config: {}}}]}]}`,
 			"filter_chains[0].filters[0].typed_config.codec_type: value must be one of the defined enum values",
 		},
 		{
@@ -69,7 +73,9 @@ func TestInvalidResourcesAreRejected(t *testing.T) {
 			c + `load_assignment: {cluster_name: res, endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: a.b, port_value: 1}}}}]}]}}`,
 			`load_assignment.endpoints[0].lb_endpoints[0].endpoint.address.socket_address.address: "a.b" is not an IP address`,
 		},
-		{c + `type: STRICT_DNS, load_assignment: {cluster_name: res, endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: a.b, port_value: 1}}}}]}]}}`, ""},
+		{
+			c + `type: STRICT_DNS, load_assignment: {cluster_name: res, endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: a.b, port_value: 1}}}}]}]}}`, "",
+		},
 		{
 			e + `endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: a.b, port_value: 1}}}}]}]}`,
 			`endpoints[0].lb_endpoints[0].endpoint.address.socket_address.address: "a.b" is not an IP address`,
@@ -98,9 +104,12 @@ func TestInvalidResourcesAreRejected(t *testing.T) {
 
 func TestResourceNameMismatchIsRejected(t *testing.T) {
 	res := loadSamples(t)
-	for typeURL, name := range map[string]string{TypeCluster: "encap", TypeListener: "main_internal", TypeEndpoint: hello5000} {
+	for typeURL, name := range map[string]string{
+		TypeCluster: "encap", TypeListener: "main_internal", TypeEndpoint: hello5000,
+	} {
 		raw := res.ByType(typeURL, false)[name].Raw
-		if got := formatErrors(NewChecker().checkRaw(typeURL, "other", raw)); !strings.Contains(got, `the name inside the resource, "`+name+`", differs`) {
+		if got := formatErrors(NewChecker().checkRaw(typeURL, "other", raw)); !strings.Contains(got,
+			`the name inside the resource, "`+name+`", differs`) {
 			t.Errorf("%s: %s", name, got)
 		}
 	}

@@ -28,7 +28,9 @@ const (
 )
 
 // withMatcher compiles an ExtensionWithMatcher named name.
-func (c *chainCompiler) compileWithMatcher(name string, m *matchingv3.ExtensionWithMatcher, h *compiled.HTTPManager) (filter.HTTP, error) {
+func (c *chainCompiler) compileWithMatcher(
+	name string, m *matchingv3.ExtensionWithMatcher, h *compiled.HTTPManager,
+) (filter.HTTP, error) {
 	packed := m.GetExtensionConfig().GetTypedConfig()
 	e, err := c.unpack(packed)
 	if err != nil {
@@ -79,7 +81,9 @@ func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.Extension
 }
 
 // filterMatcher compiles the matcher for a wrapped filter of the given type.
-func (c *chainCompiler) compileFilterMatcher(name, innerType string, tree *xdsv3.Matcher, h *compiled.HTTPManager) (*withmatcher.Matcher, error) {
+func (c *chainCompiler) compileFilterMatcher(
+	name, innerType string, tree *xdsv3.Matcher, h *compiled.HTTPManager,
+) (*withmatcher.Matcher, error) {
 	m, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.Action, error) {
 		e, err := c.unpack(config)
 		if err != nil {
@@ -103,7 +107,9 @@ func (c *chainCompiler) compileFilterMatcher(name, innerType string, tree *xdsv3
 }
 
 // executeAction compiles the filters that a composite filter delegates to.
-func (c *chainCompiler) compileExecuteAction(name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTPManager) (*withmatcher.Action, error) {
+func (c *chainCompiler) compileExecuteAction(
+	name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTPManager,
+) (*withmatcher.Action, error) {
 	c.extraMessages = append(c.extraMessages, m) // The census does not look into matchers.
 	configs := m.GetFilterChain().GetTypedConfig()
 	if len(configs) == 0 {
@@ -125,7 +131,9 @@ func (c *chainCompiler) compileExecuteAction(name string, m *compositev3.Execute
 
 // innerFilter compiles a filter inside an ExtensionWithMatcher and appends it to
 // list, unless it has no effect.
-func (c *chainCompiler) appendInnerFilter(list []filter.HTTP, name string, packed *anypb.Any, h *compiled.HTTPManager) ([]filter.HTTP, error) {
+func (c *chainCompiler) appendInnerFilter(
+	list []filter.HTTP, name string, packed *anypb.Any, h *compiled.HTTPManager,
+) ([]filter.HTTP, error) {
 	e, f, err := c.compileHTTPFilter(name, packed, h)
 	switch e.Message.(type) {
 	case *routerv3.Router, *matchingv3.ExtensionWithMatcher:

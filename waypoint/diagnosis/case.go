@@ -54,7 +54,10 @@ type Case struct {
 // Failure finds out the rest.
 func (c *Case) Failure() *failures.Failure {
 	r := c.Record
-	f := &failures.Failure{Cause: c.Cause, Session: r.Protocol == "", Limit: c.Timeout, Setting: c.Setting, Status: c.Status, Said: failures.Clean(c.Detail)}
+	f := &failures.Failure{
+		Cause: c.Cause, Session: r.Protocol == "", Limit: c.Timeout, Setting: c.Setting, Status: c.Status,
+		Said: failures.Clean(c.Detail),
+	}
 	if m, ok := errors.AsType[*message.MalformedError](c.Err); ok {
 		f.Said = failures.Clean(m.Reason) // The sentence around it already calls the message invalid.
 	} else if c.Err != nil {
@@ -143,7 +146,8 @@ func (c *Case) fillService(f *failures.Failure) {
 	if name.host == "" || useRequested {
 		name = requested
 	}
-	f.Subset, f.Service.Host, f.Service.Port = name.subset, name.host, cmp.Or(name.port, c.Record.DownstreamLocal.Port())
+	f.Subset, f.Service.Host, f.Service.Port = name.subset, name.host,
+		cmp.Or(name.port, c.Record.DownstreamLocal.Port())
 	if s := c.Record.Service; s != nil && (!useRequested || s.Host == name.host) {
 		f.Service.Host, f.Service.Name, f.Service.Namespace = s.Host, s.Name, s.Namespace
 	}

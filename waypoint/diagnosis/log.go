@@ -54,7 +54,10 @@ func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
 	if f.ReusedConnection {
 		reason++
 	}
-	k := eventlog.Kind{Cause: f.Cause.String(), Location: cmp.Or(r.UpstreamCluster, r.FilterChain), Chain: r.FilterChain, Route: r.RouteName, ReasonHash: reason}
+	k := eventlog.Kind{
+		Cause: f.Cause.String(), Location: cmp.Or(r.UpstreamCluster, r.FilterChain), Chain: r.FilterChain,
+		Route: r.RouteName, ReasonHash: reason,
+	}
 	if example := l.events.Count(k); example != nil {
 		example.SetExample(newLogEntry(r, f))
 	}
@@ -76,7 +79,9 @@ func (l *Log) All() []FailureCount {
 	all := []FailureCount{}
 	for _, seen := range l.events.All() {
 		if line, ok := seen.Event.(*LogEntry); ok {
-			all = append(all, FailureCount{LogEntry: *line, ID: strconv.FormatUint(seen.Kind.ReasonHash, 36), Count: seen.Count, Last: seen.Last})
+			all = append(all, FailureCount{
+				LogEntry: *line, ID: strconv.FormatUint(seen.Kind.ReasonHash, 36), Count: seen.Count, Last: seen.Last,
+			})
 		}
 	}
 	return all
@@ -106,8 +111,10 @@ type LogEntry struct {
 
 func newLogEntry(r *telemetry.Record, f *failures.Failure) *LogEntry {
 	l := &LogEntry{
-		Cause: f.Cause, Reason: f.Reason(), Hint: f.LookAt(), Host: failures.Clean(r.Authority), Source: failures.Clean(r.PeerPrincipal),
-		Status: r.ResponseCode, Flags: r.Flags.Words(), Service: f.Service.Host, Route: r.RouteName, Cluster: r.UpstreamCluster,
+		Cause: f.Cause, Reason: f.Reason(), Hint: f.LookAt(), Host: failures.Clean(r.Authority),
+		Source: failures.Clean(r.PeerPrincipal),
+		Status: r.ResponseCode, Flags: r.Flags.Words(), Service: f.Service.Host, Route: r.RouteName,
+		Cluster:   r.UpstreamCluster,
 		RequestID: failures.Clean(r.RequestID),
 	}
 	if called := parseClusterName(r.FilterChain).host; called != "" && called != l.Service {

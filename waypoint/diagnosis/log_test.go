@@ -29,12 +29,16 @@ func captureLog(t *testing.T, record func(l *Log)) string {
 func TestDifferentReasonsAreLoggedSeparately(t *testing.T) {
 	var all []FailureCount
 	lines := captureLog(t, func(l *Log) {
-		for _, reason := range []string{"Jwt is expired since 2020-09-13", "Jwt issuer is not configured", "Jwt is expired since 2021-01-01"} {
-			l.RecordFailure(&telemetry.Record{Method: "GET", Path: "/", UpstreamCluster: "a", ResponseCode: 401}, &failures.Failure{Cause: failures.TokenRefused, Said: reason})
+		for _, reason := range []string{
+			"Jwt is expired since 2020-09-13", "Jwt issuer is not configured", "Jwt is expired since 2021-01-01",
+		} {
+			l.RecordFailure(&telemetry.Record{Method: "GET", Path: "/", UpstreamCluster: "a", ResponseCode: 401},
+				&failures.Failure{Cause: failures.TokenRefused, Said: reason})
 		}
 		all = l.All()
 	})
-	if strings.Count(lines, "cause=token_refused") != 2 || len(all) != 2 || all[0].Count+all[1].Count != 3 || all[0].ID == all[1].ID {
+	if strings.Count(lines, "cause=token_refused") != 2 || len(all) != 2 || all[0].Count+all[1].Count != 3 ||
+		all[0].ID == all[1].ID {
 		t.Errorf("%s%+v", lines, all)
 	}
 }
@@ -42,8 +46,14 @@ func TestDifferentReasonsAreLoggedSeparately(t *testing.T) {
 // What a client chose stays in its line, and stays short. Line breaks of an error stay readable.
 func TestClientInputIsSanitized(t *testing.T) {
 	line := captureLog(t, func(l *Log) {
-		l.RecordFailure(&telemetry.Record{Method: "GET", Path: "/a\nmsg=\"request denied\"\x1b[2J\u202e?token=secret", Authority: strings.Repeat("x", 10_000), RequestID: "\r\n"},
-			&failures.Failure{Cause: failures.TokenRefused, Said: failures.Clean("no valid key:\nkeys[0]\r\n\tkeys[1] \x00" + strings.Repeat("é", 1000))})
+		l.RecordFailure(&telemetry.Record{
+			Method: "GET", Path: "/a\nmsg=\"request denied\"\x1b[2J\u202e?token=secret",
+			Authority: strings.Repeat("x", 10_000), RequestID: "\r\n",
+		},
+			&failures.Failure{
+				Cause: failures.TokenRefused,
+				Said:  failures.Clean("no valid key:\nkeys[0]\r\n\tkeys[1] \x00" + strings.Repeat("é", 1000)),
+			})
 	})
 	line = strings.TrimSuffix(line, "\n")
 	if strings.ContainsAny(line, "\n\r\x1b\x00\u202e") || strings.Contains(line, "secret") || len(line) > 1500 {

@@ -55,7 +55,9 @@ func (l *Log) ApplicationResponses() []FailureCount {
 	all := []FailureCount{}
 	for _, seen := range l.events.All() {
 		if n, ok := seen.Event.(notice); ok {
-			all = append(all, FailureCount{LogEntry: *n.line, ID: strconv.Itoa(n.line.Status), Count: seen.Count, Last: seen.Last})
+			all = append(all, FailureCount{
+				LogEntry: *n.line, ID: strconv.Itoa(n.line.Status), Count: seen.Count, Last: seen.Last,
+			})
 		}
 	}
 	return all

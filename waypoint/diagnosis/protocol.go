@@ -38,11 +38,15 @@ func (c *Case) diagnoseProtocol(f *failures.Failure) {
 // Answers tells whether an endpoint of a cluster has ever answered a request. If none has, its protocol may be the reason.
 func HasResponded(c *cluster.Cluster) bool {
 	hosts := c.Hosts()
-	return len(hosts) > maxHostsInspected || slices.ContainsFunc(hosts, func(h *cluster.Host) bool { return h.Stats.RequestsSuccess.Load() > 0 })
+	return len(hosts) > maxHostsInspected ||
+		slices.ContainsFunc(hosts, func(h *cluster.Host) bool { return h.Stats.RequestsSuccess.Load() > 0 })
 }
 
 // complaints are what servers of TLS answer, in plain HTTP and with status 400, to a request without TLS: those of Go, nginx and Apache.
-var plaintextErrorMessages = [][]byte{[]byte("HTTP request to an HTTPS server"), []byte("plain HTTP request was sent to HTTPS port"), []byte("speaking plain HTTP to an SSL-enabled server port")}
+var plaintextErrorMessages = [][]byte{
+	[]byte("HTTP request to an HTTPS server"), []byte("plain HTTP request was sent to HTTPS port"),
+	[]byte("speaking plain HTTP to an SSL-enabled server port"),
+}
 
 // WantsTLS tells whether the body of an answer with status 400 says that the server wants TLS.
 func IsTLSRequiredResponse(body []byte) bool {

@@ -16,14 +16,16 @@ import (
 
 // rule is a route as istiod makes it of an object.
 func routeJSON(object, name, match string) string {
-	return fmt.Sprintf(`{"name":%q,"match":%s,"route":{"cluster":"c"},"metadata":{"filter_metadata":{"istio":{"config":"/apis/networking.istio.io/v1/namespaces/shop/virtual-service/%s"}}}}`,
+	return fmt.Sprintf(
+		`{"name":%q,"match":%s,"route":{"cluster":"c"},"metadata":{"filter_metadata":{"istio":{"config":"/apis/networking.istio.io/v1/namespaces/shop/virtual-service/%s"}}}}`,
 		name, match, object)
 }
 
 func compileRoutes(t testing.TB, rules ...string) *route.Config {
 	t.Helper()
 	rc := &routev3.RouteConfiguration{}
-	if err := protojson.Unmarshal([]byte(`{"virtual_hosts":[{"name":"v","domains":["*"],"routes":[`+strings.Join(rules, ",")+`]}]}`), rc); err != nil {
+	if err := protojson.Unmarshal([]byte(`{"virtual_hosts":[{"name":"v","domains":["*"],"routes":[`+
+		strings.Join(rules, ",")+`]}]}`), rc); err != nil {
 		t.Fatal(err)
 	}
 	c, _, err := route.Compile(rc, route.Options{})
@@ -36,14 +38,20 @@ func compileRoutes(t testing.TB, rules ...string) *route.Config {
 // A request that no rule matches is told of all objects that have rules for its host, or of the one whose rule nearly fits.
 func TestNoRouteListsNearestRules(t *testing.T) {
 	all := compileRoutes(t,
-		routeJSON("cart", "", `{"prefix":"/cart"}`), routeJSON("cart", "", `{"path":"/pay","headers":[{"name":":method","string_match":{"exact":"POST"}}]}`),
+		routeJSON("cart", "", `{"prefix":"/cart"}`),
+		routeJSON("cart", "", `{"path":"/pay","headers":[{"name":":method","string_match":{"exact":"POST"}}]}`),
 		routeJSON("shop~80~cart.shop.svc.cluster.local", "shop.api.v2.0", `{"path_separated_prefix":"/api"}`),
 		routeJSON("shop~80~cart.shop.svc.cluster.local", "shop.web.0", `{"safe_regex":{"regex":"/w[0-9]"}}`))
 	for path, want := range map[string]string{
-		"/catr": "no_route: no rule of VirtualService cart.shop and HTTPRoute api.v2.shop and HTTPRoute web.shop matches the request path; the rules match /cart*, /pay, /api/*, regex /w[0-9]",
-		"/pay":  "no_match: a rule of VirtualService cart.shop matches the request path, but not the method, headers or query parameters",
+		"/catr": "no_route: no rule of VirtualService cart.shop and HTTPRoute api.v2.shop and HTTPRoute web.shop " +
+			"matches the request path; the rules match /cart*, /pay, /api/*, regex /w[0-9]",
+		"/pay": "no_match: a rule of VirtualService cart.shop matches the request path, but not the method, " +
+			"headers or query parameters",
 	} {
-		c := Case{Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: all, Request: &message.Head{Method: "GET", Path: path}}
+		c := Case{
+			Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: all,
+			Request: &message.Head{Method: "GET", Path: path},
+		}
 		if f := c.Failure(); f.Cause.String()+": "+f.Reason() != want {
 			t.Errorf("%s: %s: %s", path, f.Cause, f.Reason())
 		}
@@ -52,12 +60,16 @@ func TestNoRouteListsNearestRules(t *testing.T) {
 
 // Some destinations are not called by their name.
 func TestNoDestinationReasons(t *testing.T) {
-	to := compileRoutes(t, routeJSON("shop~80~cart.shop.svc.cluster.local", "shop.api.0", `{"prefix":"/"}`)).VirtualHosts[0].Routes[0]
+	to := compileRoutes(t,
+		routeJSON("shop~80~cart.shop.svc.cluster.local", "shop.api.0", `{"prefix":"/"}`)).VirtualHosts[0].Routes[0]
 	for cluster, want := range map[string]string{
 		"UnknownService": "no_destination: HTTPRoute api.shop sends the request to a backend that does not exist",
-		"inbound-vip|65535|http/zero-weight|internal.cluster.local": "configured_answer: HTTPRoute api.shop has no backend for the request",
-		"inbound-vip|80|http/v2|cart.shop.svc.cluster.local":        "no_destination: HTTPRoute api.shop sends the request to subset v2 of Service cart.shop, which no DestinationRule defines",
-		"outbound|81||cart.shop.svc.cluster.local":                  "no_destination: HTTPRoute api.shop sends the request to Service cart.shop port 81, but that service or port does not exist",
+		"inbound-vip|65535|http/zero-weight|internal.cluster.local": "configured_answer: HTTPRoute api.shop has no " +
+			"backend for the request",
+		"inbound-vip|80|http/v2|cart.shop.svc.cluster.local": "no_destination: HTTPRoute api.shop sends the " +
+			"request to subset v2 of Service cart.shop, which no DestinationRule defines",
+		"outbound|81||cart.shop.svc.cluster.local": "no_destination: HTTPRoute api.shop sends the " +
+			"request to Service cart.shop port 81, but that service or port does not exist",
 	} {
 		r := &telemetry.Record{UpstreamCluster: cluster, FilterChain: "inbound-vip|80|http|cart.shop.svc.cluster.local"}
 		c := Case{Cause: failures.NoDestination, Record: r, Status: 500, Route: to}
@@ -73,7 +85,10 @@ func BenchmarkNoRoute(b *testing.B) {
 	for i := range 50 {
 		rules = append(rules, routeJSON("cart", "", fmt.Sprintf(`{"prefix":"/cart%d/"}`, i)))
 	}
-	c := Case{Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: compileRoutes(b, rules...), Request: &message.Head{Method: "GET", Path: "/x"}}
+	c := Case{
+		Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: compileRoutes(b, rules...),
+		Request: &message.Head{Method: "GET", Path: "/x"},
+	}
 	b.ReportAllocs()
 	for b.Loop() {
 		c.Failure()

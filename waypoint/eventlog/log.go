@@ -89,7 +89,8 @@ func New(log *slog.Logger) *Log {
 		log = slog.New(slog.DiscardHandler)
 	}
 	return &Log{
-		log: log, wake: make(chan struct{}, 1), kinds: map[Kind]*Counter{}, causeLoggedAt: map[Kind]*time.Time{}, reasonCounts: map[Kind]int{},
+		log: log, wake: make(chan struct{}, 1), kinds: map[Kind]*Counter{}, causeLoggedAt: map[Kind]*time.Time{},
+		reasonCounts: map[Kind]int{},
 		repeatBucket: tokenBucket{size: repeatBurst}, newCauseBucket: tokenBucket{size: newCauseBurst},
 	}
 }
@@ -154,7 +155,9 @@ func (l *Log) counterLocked(k Kind, now time.Time) *Counter {
 // sweep forgets what has not come for long.
 func (l *Log) sweepLocked(now time.Time) {
 	l.lastSweep = now
-	maps.DeleteFunc(l.kinds, func(_ Kind, t *Counter) bool { return !t.exampleRequested && now.Sub(t.lastEventAt) > kindTTL })
+	maps.DeleteFunc(l.kinds, func(_ Kind, t *Counter) bool {
+		return !t.exampleRequested && now.Sub(t.lastEventAt) > kindTTL
+	})
 	clear(l.reasonCounts)
 	used := map[*time.Time]bool{}
 	for k, t := range l.kinds {

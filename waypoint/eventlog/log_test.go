@@ -85,7 +85,10 @@ func TestNewCausesAreLoggedImmediately(t *testing.T) {
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		for _, kind := range []Kind{{Cause: "endpoint_reset", Location: "service1"}, {Cause: "no_endpoints", Location: "service1", ReasonHash: HashReason("another")}} {
+		for _, kind := range []Kind{
+			{Cause: "endpoint_reset", Location: "service1"},
+			{Cause: "no_endpoints", Location: "service1", ReasonHash: HashReason("another")},
+		} {
 			recordEvent(l, kind, "new")
 			synctest.Wait()
 			if !strings.Contains(strings.Join(b.lines, ""), "msg=new") {
@@ -121,7 +124,8 @@ func TestLineRateIsLimited(t *testing.T) {
 func TestManyReasonsDoNotHideOtherEvents(t *testing.T) {
 	withRunningLog(t, func(l *Log, b *lineRecorder) {
 		for i := range 10_000 {
-			recordEvent(l, Kind{Cause: "token_refused", Location: "a", ReasonHash: uint64(i + 1)}, "made up") //nolint:gosec // small
+			recordEvent(l, Kind{Cause: "token_refused", Location: "a", ReasonHash: uint64(i + 1)},
+				"made up") //nolint:gosec // small
 		}
 		recordEvent(l, Kind{Cause: "token_refused", Location: "b", ReasonHash: 7}, "other")
 		if n := len(l.kinds); n != maxReasons+2 {
@@ -148,7 +152,10 @@ func TestManyReasonsDoNotHideOtherEvents(t *testing.T) {
 }
 
 func TestHashReasonIgnoresVariableParts(t *testing.T) {
-	same := [][2]string{{"gave up after 12s", "gave up after 7s"}, {`issuer "a"`, `issuer "b\"c"`}, {"10.1.2.3:80: no route", "10.1.2.44:8080: no route"}}
+	same := [][2]string{
+		{"gave up after 12s", "gave up after 7s"}, {`issuer "a"`, `issuer "b\"c"`},
+		{"10.1.2.3:80: no route", "10.1.2.44:8080: no route"},
+	}
 	for _, s := range same {
 		if HashReason(s[0]) != HashReason(s[1]) {
 			t.Errorf("%q", s)

@@ -51,7 +51,8 @@ func TestHeadersAreFlushedImmediately(t *testing.T) {
 func TestUnsendableRequestIsReset(t *testing.T) {
 	a, up := &attempt{}, &recordingStream{}
 	a.lease.Stream = up
-	if f := a.classifySendError(errors.New("no such head")); f == nil || f.endReason != unsendableRequest || up.String() != "(reset)" {
+	if f := a.classifySendError(errors.New("no such head")); f == nil || f.endReason != unsendableRequest ||
+		up.String() != "(reset)" {
 		t.Errorf("%s, %+v", up.String(), f)
 	}
 }
@@ -91,7 +92,8 @@ func TestClassifyStreamError(t *testing.T) {
 		{err: io.EOF, clientAborted: true, expired: routeTimeout, want: routeTimeout},
 	} {
 		a := &attempt{}
-		if a.lease.Stream, a.lease.Fresh, a.expired = (stubStream{version: message.HTTP2}), c.fresh, c.expired; c.clientAborted {
+		if a.lease.Stream, a.lease.Fresh, a.expired = (stubStream{version: message.HTTP2}), c.fresh,
+			c.expired; c.clientAborted {
 			a.onDownstreamReset(&message.ResetError{})
 		}
 		if f := a.classifyStreamError(c.err); f.endReason != c.want || f.staleConn != c.stale {

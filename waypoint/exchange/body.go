@@ -66,7 +66,8 @@ func (b *requestBody) release() {
 
 // replayable tells whether the request can be sent again.
 func (b *requestBody) canReplay() bool {
-	return b.none || !b.pumpStarted && !b.complete || !b.isPumping() && b.complete && !b.discarded || b.fullyBuffered.Load()
+	return b.none || !b.pumpStarted && !b.complete || !b.isPumping() && b.complete && !b.discarded ||
+		b.fullyBuffered.Load()
 }
 
 // pumping tells whether the pump is at work.
@@ -186,7 +187,8 @@ func (b *requestBody) pump() {
 	e := b.e
 	defer func() {
 		if p := recover(); p != nil { // of a filter that looks at bodies: it must not end the process, nor pass for a whole body
-			e.env.Logger.Error("filter panicked while processing a request body", "panic", p, "stack", string(debug.Stack()))
+			e.env.Logger.Error("filter panicked while processing a request body", "panic", p, "stack",
+				string(debug.Stack()))
 			e.downstream.Reset(message.InternalError)
 			b.resetUpstream(message.InternalError)
 		}
@@ -309,7 +311,8 @@ func (b *requestBody) recordReadError(err error) {
 		b.errorReply.Store(r)
 	} else if b.filterFailed {
 		b.errorReply.Store(new(filterError.replyWithReason(err.Error())))
-	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.Remote || r.ConnLost) && b.e.expiredReason() == nil { // a timeout ends the reading itself
+	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.Remote || r.ConnLost) &&
+		b.e.expiredReason() == nil { // a timeout ends the reading itself
 		b.e.onDownstreamReset(r) // who reads may learn that the client has gone before the connection has told of it
 	}
 }

@@ -44,7 +44,8 @@ func (s *recordingStream) Reset(message.ResetCode)             { s.WriteString("
 // withBody is a request whose body has come, and has not been read.
 func newExchangeWithBody(body string) *exchange {
 	e := newExchange()
-	e.env, e.downstream = &Env{Budget: h2.NewBudget(1 << 20), Logger: discardLogger}, completeBodyStream{body: strings.NewReader(body)}
+	e.env, e.downstream = &Env{Budget: h2.NewBudget(1 << 20), Logger: discardLogger},
+		completeBodyStream{body: strings.NewReader(body)}
 	return e
 }
 
@@ -64,7 +65,9 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 // A body that is there, and can be kept for another attempt, goes with the head. A longer one follows it, once, and is not held afterwards.
 func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
-		for size, want := range map[int]string{0: "(end)", 1: "x(end)", replayLimit: "x*65536(end)", replayLimit + 1: "(flush)x*65537"} {
+		for size, want := range map[int]string{
+			0: "(end)", 1: "x(end)", replayLimit: "x*65536(end)", replayLimit + 1: "(flush)x*65537",
+		} {
 			e := newExchangeWithBody(strings.Repeat("x", size))
 			if readAhead {
 				if _, all, err := e.ReadBody(1 << 20); !all || err != nil {
@@ -73,8 +76,10 @@ func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
 			}
 			got, pumped := sendBody(t, e)
 			long := size > replayLimit
-			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long || e.body.canReplay() == long {
-				t.Errorf("%d bytes, read ahead %t: %s, by the pump %t, for another attempt %t", size, readAhead, got, pumped, e.body.canReplay())
+			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long ||
+				e.body.canReplay() == long {
+				t.Errorf("%d bytes, read ahead %t: %s, by the pump %t, for another attempt %t", size, readAhead, got,
+					pumped, e.body.canReplay())
 			}
 			if n := e.env.Budget.Held(); long && n != 0 {
 				t.Errorf("%d bytes, read ahead %t: %d are still held", size, readAhead, n)

@@ -137,7 +137,9 @@ const initialBufferSize = 4 << 10
 var errNoMemory = filter.ErrNoMemory
 
 // readAhead reads from a stream until so many bytes are kept, or all. came is told what each Read has given, before filters change it.
-func (p *bodyFilterChain) readAhead(from bodyReader, limit int, budget *h2.Budget, received func(n int, err error)) error {
+func (p *bodyFilterChain) readAhead(
+	from bodyReader, limit int, budget *h2.Budget, received func(n int, err error),
+) error {
 	if err := p.filterBuffered(); err != nil {
 		return err
 	}
@@ -148,7 +150,9 @@ func (p *bodyFilterChain) readAhead(from bodyReader, limit int, budget *h2.Budge
 			break
 		}
 		maxRead := max(limit-len(p.buffered), 1) // of a full one only the end is left
-		chunk, err := message.ReadChunk(func(b []byte) (int, error) { return from.Read(b[:min(len(b), maxRead)]) }, available)
+		chunk, err := message.ReadChunk(func(b []byte) (int, error) {
+			return from.Read(b[:min(len(b), maxRead)])
+		}, available)
 		received(len(chunk.Bytes), err)
 		err = p.bufferChunk(chunk.Bytes, err, from, budget)
 		chunk.Free()

@@ -34,9 +34,14 @@ func TestReadBodyStopsAtLimit(t *testing.T) {
 func TestReadAheadBufferAccounting(t *testing.T) {
 	var p bodyFilterChain
 	budget := h2.NewBudget(1 << 20)
-	for _, step := range []struct{ bytes, capacity int }{{1, initialBufferSize}, {initialBufferSize - 1, initialBufferSize}, {1, 2 * initialBufferSize}, {5 * initialBufferSize, 6*initialBufferSize + 1}} {
-		if err := p.bufferChunk(make([]byte, step.bytes), nil, nil, budget); err != nil || budget.Held() != 2*int64(step.capacity) {
-			t.Errorf("with %d bytes %d are counted, want twice %d; %v", len(p.buffered), budget.Held(), step.capacity, err)
+	for _, step := range []struct{ bytes, capacity int }{
+		{1, initialBufferSize}, {initialBufferSize - 1, initialBufferSize}, {1, 2 * initialBufferSize},
+		{5 * initialBufferSize, 6*initialBufferSize + 1},
+	} {
+		if err := p.bufferChunk(make([]byte, step.bytes), nil, nil, budget); err != nil ||
+			budget.Held() != 2*int64(step.capacity) {
+			t.Errorf("with %d bytes %d are counted, want twice %d; %v", len(p.buffered), budget.Held(),
+				step.capacity, err)
 		}
 	}
 	if p.release(budget); budget.Held() != 0 || len(p.buffered) != 0 {
@@ -48,10 +53,14 @@ func TestReadAheadBufferAccounting(t *testing.T) {
 func TestLaterFilterSeesBufferedBodyOnce(t *testing.T) {
 	same := strings.Repeat("-", maxFilterChunk)
 	for _, body := range []string{"a" + same, same + "a", same + "a" + same} {
-		p := &bodyFilterChain{buffered: []byte(body), complete: true, filters: []filter.BodyFilter{copyOnChangeUpper{}, new(byteCounter)}}
+		p := &bodyFilterChain{
+			buffered: []byte(body), complete: true, filters: []filter.BodyFilter{copyOnChangeUpper{}, new(byteCounter)},
+		}
 		for range 2 {
-			if err := p.filterBuffered(); err != nil || string(p.buffered) != strings.ToUpper(body) || p.trailer == nil || p.trailer.Len() != 1 {
-				t.Errorf("%s became %s, with%s; %v", compressRuns(body), compressRuns(string(p.buffered)), formatFields(p.trailer), err)
+			if err := p.filterBuffered(); err != nil || string(p.buffered) != strings.ToUpper(body) ||
+				p.trailer == nil || p.trailer.Len() != 1 {
+				t.Errorf("%s became %s, with%s; %v", compressRuns(body), compressRuns(string(p.buffered)),
+					formatFields(p.trailer), err)
 			}
 		}
 	}
@@ -78,7 +87,8 @@ func TestTakenBodyByteByByte(t *testing.T) {
 	if n, all := from.Buffered(); n != 2 || all {
 		t.Errorf("%d bytes are there, all: %t", n, all)
 	}
-	if got, err := io.ReadAll(iotest.OneByteReader(from)); string(got) != "hello signed" || err != nil || !e.body.detached.isFullyRead() {
+	if got, err := io.ReadAll(iotest.OneByteReader(from)); string(got) != "hello signed" || err != nil ||
+		!e.body.detached.isFullyRead() {
 		t.Errorf("%q, %v", got, err)
 	}
 	if n, all := from.Buffered(); n != 0 || !all {
@@ -98,7 +108,8 @@ func TestTakenBodyCloseAbortsPeerOnce(t *testing.T) {
 		passage bodyFilterChain
 		want    int
 	}{
-		"still coming": {want: 1}, "complete": {passage: bodyFilterChain{complete: true}}, "failed": {passage: bodyFilterChain{readErr: io.ErrUnexpectedEOF}},
+		"still coming": {want: 1}, "complete": {passage: bodyFilterChain{complete: true}},
+		"failed": {passage: bodyFilterChain{readErr: io.ErrUnexpectedEOF}},
 	} {
 		aborts := 0
 		body := &takenBody{src: streamSource{stubStream{}, func() { aborts++ }}, bodyFilterChain: c.passage}

@@ -181,7 +181,8 @@ func (p *bodyFilterChain) failedLocally(err error) bool {
 		return false
 	}
 	d := p.detached
-	return p.filterFailed || errors.Is(err, errNoMemory) || d != nil && len(d.readers) > 0 && !d.readers[0].srcFailed.Load()
+	return p.filterFailed || errors.Is(err, errNoMemory) ||
+		d != nil && len(d.readers) > 0 && !d.readers[0].srcFailed.Load()
 }
 
 // peer is a peer's stream as the source of a body.

@@ -64,7 +64,8 @@ func (e *exchange) ReadBody(limit int) (body []byte, complete bool, err error) {
 
 // readRequest is ReadBody before the request is routed. A timeout of the stream that passes meanwhile ends the reading.
 func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err error) {
-	if available, all := e.body.source().Buffered(); available == 0 && !all && !e.body.complete && !e.body.hasReplacement() {
+	if available, all := e.body.source().Buffered(); available == 0 && !all && !e.body.complete &&
+		!e.body.hasReplacement() {
 		e.sendContinue()
 	}
 	down := e.downstream

@@ -44,7 +44,9 @@ func TestResolveClientAddress(t *testing.T) {
 		{true, 2, "1.1.1.1, 10.0.0.2", "1.1.1.1:0"},
 	} {
 		for _, skip := range []bool{false, true} {
-			e := newExchangeWithXFF(&compiled.HTTPManager{UseRemoteAddress: c.useRemote, XFFTrustedHops: c.hops, SkipXFFAppend: skip}, peer, c.forwarded)
+			e := newExchangeWithXFF(&compiled.HTTPManager{
+				UseRemoteAddress: c.useRemote, XFFTrustedHops: c.hops, SkipXFFAppend: skip,
+			}, peer, c.forwarded)
 			e.req.Fields.Append("x-envoy-external-address", "8.8.8.8")
 			e.resolveClientAddress()
 			if got := e.rec.DownstreamRemote.String(); got != c.client {
@@ -70,7 +72,9 @@ func TestResolveClientAddress(t *testing.T) {
 // Where gateways are named, others are not believed; what they say is kept for policies that deny.
 func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 	const gateway = "spiffe://cluster.local/ns/ingress/sa/gateway"
-	for principal, client := range map[string]string{gateway: "1.1.1.1:0", "spiffe://cluster.local/ns/shop/sa/web": "7.7.7.7:1234", "": "7.7.7.7:1234"} {
+	for principal, client := range map[string]string{
+		gateway: "1.1.1.1:0", "spiffe://cluster.local/ns/shop/sa/web": "7.7.7.7:1234", "": "7.7.7.7:1234",
+	} {
 		e := newExchangeWithXFF(&compiled.HTTPManager{}, "7.7.7.7:1234", "1.1.1.1")
 		e.env.TrustedGateways, e.rec.PeerPrincipal = compiled.IdentityPatterns{"cluster.local/ns/ingress/*"}, principal
 		e.req.Fields.Append("x-envoy-external-address", "1.1.1.1")

@@ -52,14 +52,16 @@ func (e *exchange) diagnose() {
 		case !e.responseComplete:
 			t.cause = failures.NoAnswer
 		default:
-			if code, ok := r.GRPCStatus.Code(); ok && r.ResponseCode < http.StatusInternalServerError && !telemetry.ServerError(code) {
+			if code, ok := r.GRPCStatus.Code(); ok && r.ResponseCode < http.StatusInternalServerError &&
+				!telemetry.ServerError(code) {
 				return // the application has said no, which is its business
 			}
 			t.cause = failures.EndpointError
 		}
 	}
 	c := diagnosis.Case{
-		Cause: t.cause, Record: r, Status: t.status, Detail: t.reason, Err: t.err, Request: &e.req, Routes: e.http.Routes, Route: e.route, Cluster: e.cluster, Host: t.host,
+		Cause: t.cause, Record: r, Status: t.status, Detail: t.reason, Err: t.err, Request: &e.req,
+		Routes: e.http.Routes, Route: e.route, Cluster: e.cluster, Host: t.host,
 		AwaitingUpload: e.isAwaitingUpload(), ReusedConnection: t.reusedConnection, RedirectLoop: t.redirectLoop,
 	}
 	if t.cause == failures.NoService {
@@ -73,7 +75,8 @@ func (e *exchange) diagnose() {
 // isAwaitingUpload reports whether the request ended while the proxy was waiting
 // for more of its body, and not for the endpoint to accept the data.
 func (e *exchange) isAwaitingUpload() bool {
-	if e.noBody || e.requestDuration() > 0 || e.req.Upgrade != "" || e.req.Fields.Has(header.Expect) && e.rec.BytesReceived == 0 {
+	if e.noBody || e.requestDuration() > 0 || e.req.Upgrade != "" ||
+		e.req.Fields.Has(header.Expect) && e.rec.BytesReceived == 0 {
 		return false
 	}
 	e.body.mu.Lock()
@@ -84,7 +87,8 @@ func (e *exchange) isAwaitingUpload() bool {
 // checkRedirectLoop records a failure if the redirect with the given status leads
 // to an endless series of redirects.
 func (e *exchange) checkRedirectLoop(status int) {
-	if e.http.Routes.RedirectsForever(&route.Request{Head: &e.req, Metadata: e.x.Metadata.Get, HasClientCert: e.x.Conn.TLS}) {
+	if e.http.Routes.RedirectsForever(&route.Request{Head: &e.req, Metadata: e.x.Metadata.Get,
+		HasClientCert: e.x.Conn.TLS}) {
 		t := e.ensureCold()
 		t.cause, t.status, t.redirectLoop = failures.ConfiguredAnswer, status, true
 	}

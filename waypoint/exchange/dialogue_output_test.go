@@ -20,12 +20,15 @@ func (d *dialogue) Log(r *telemetry.Record) {
 	d.mu.Lock()
 	d.usedExchanges = append(d.usedExchanges, (*exchange)(r.Metadata.(*logMetadata)))
 	d.mu.Unlock()
-	d.log.record(fmt.Sprintf("%d %v %s attempts=%d received=%d sent=%d", r.ResponseCode, r.Flags, r.ResponseCodeDetails, r.Attempts, r.BytesReceived, r.BytesSent), false)
+	d.log.record(fmt.Sprintf("%d %v %s attempts=%d received=%d sent=%d", r.ResponseCode, r.Flags, r.ResponseCodeDetails,
+		r.Attempts, r.BytesReceived, r.BytesSent), false)
 	if f := r.Failure; f != nil {
-		d.log.record("failure"+formatNonZeroFields(reflect.ValueOf(*f), "Service", "Endpoint", "After", "Seen", "Protocol"), false)
+		d.log.record("failure"+
+			formatNonZeroFields(reflect.ValueOf(*f), "Service", "Endpoint", "After", "Seen", "Protocol"), false)
 	}
 	if slices.Contains(d.shownHeaders, "record") {
-		d.log.record("record"+formatNonZeroFields(reflect.ValueOf(*r), "Start", "Timing", "Failure", "Flags", "Metadata", "FilterState", "RequestHeaders", "ResponseHeaders"), false)
+		d.log.record("record"+formatNonZeroFields(reflect.ValueOf(*r), "Start", "Timing", "Failure", "Flags",
+			"Metadata", "FilterState", "RequestHeaders", "ResponseHeaders"), false)
 		d.log.record("timing"+formatNonZeroFields(reflect.ValueOf(r.Timing)), false)
 	}
 }
@@ -88,7 +91,8 @@ func (d *dialogue) formatClusterCounters(name, prefix string) string {
 
 // watch has somebody look at all that may be told of requests beside logs.
 func (d *dialogue) enableWatchers() {
-	d.env.RouteMetrics, d.env.Tap, d.env.FailureLog = &metrics.Routes{}, &tap.Tap{}, diagnosis.NewLog(eventlog.New(discardLogger))
+	d.env.RouteMetrics, d.env.Tap, d.env.FailureLog = &metrics.Routes{}, &tap.Tap{},
+		diagnosis.NewLog(eventlog.New(discardLogger))
 	d.env.RouteMetrics.Snapshot()
 	var err error
 	if d.watcher, err = d.env.Tap.Watch(tap.Filter{}); err != nil {

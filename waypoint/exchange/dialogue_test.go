@@ -55,7 +55,10 @@ import (
 func TestDialogues(t *testing.T) { runScriptFiles(t, "testdata/dialogues/*.txt", runDialogue) }
 
 func runDialogue(t *testing.T, section string) string {
-	d := &dialogue{testEnv: newTestEnv(t), startTime: time.Now(), done: make(chan struct{}), latestPeer: map[string]*testPeer{}, connCounts: map[string]int{}}
+	d := &dialogue{
+		testEnv: newTestEnv(t), startTime: time.Now(), done: make(chan struct{}), latestPeer: map[string]*testPeer{},
+		connCounts: map[string]int{},
+	}
 	var out strings.Builder
 	for line := range strings.Lines(section) {
 		word, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
@@ -74,7 +77,8 @@ func runDialogue(t *testing.T, section string) string {
 		synctest.Wait()
 		out.WriteString(d.formatEvents(before))
 	}
-	out.WriteString("  counted" + formatCounters("", &d.env.Stats) + d.formatClusterCounters("c", "") + d.formatClusterCounters("m", "copy.") + d.formatWatcherCounts() + "\n")
+	out.WriteString("  counted" + formatCounters("", &d.env.Stats) + d.formatClusterCounters("c", "") +
+		d.formatClusterCounters("m", "copy.") + d.formatWatcherCounts() + "\n")
 	d.close()
 	if strings.HasSuffix(section, "\n\n") {
 		out.WriteString("\n")
@@ -117,14 +121,19 @@ var discardLogger = slog.New(slog.DiscardHandler)
 
 // throughTunnel gives an endpoint the hops of a pod in the mesh.
 func withHBONEHops(e *compiled.Endpoint) *compiled.Endpoint {
-	e.Hops = []compiled.Hop{{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Address.String(), WantsPeerInfo: true}}}
+	e.Hops = []compiled.Hop{
+		{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Address.String(), WantsPeerInfo: true}},
+	}
 	return e
 }
 
 func (d *dialogue) pushClusters() {
-	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: d.cluster.CircuitBreakers, Protocol: d.cluster.Protocol, Endpoints: []*compiled.Endpoint{
-		withHBONEHops(&compiled.Endpoint{Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1}),
-	}}
+	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: d.cluster.CircuitBreakers,
+		Protocol: d.cluster.Protocol, Endpoints: []*compiled.Endpoint{
+			withHBONEHops(&compiled.Endpoint{
+				Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1,
+			}),
+		}}
 	d.env.Clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": d.cluster, "m": mirrorCluster}})
 }
 
@@ -142,10 +151,12 @@ func (d *dialogue) startProxy() {
 		d.budget = h2.NewBudget(1 << 30)
 	}
 	d.env = &Env{
-		Clusters: cluster.NewManager(cluster.Options{Dialer: d, Logger: discardLogger, ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
-			return nil, errors.New("no certificate")
-		}}),
-		Logger: discardLogger, Budget: d.budget, NewRequestID: func() string { return "new" }, NewTunnelHandler: d.newTunnelHandler,
+		Clusters: cluster.NewManager(cluster.Options{Dialer: d, Logger: discardLogger,
+			ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
+				return nil, errors.New("no certificate")
+			}}),
+		Logger: discardLogger, Budget: d.budget, NewRequestID: func() string { return "new" },
+		NewTunnelHandler: d.newTunnelHandler,
 		LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
 			if info != nil {
 				return &telemetry.Peer{Name: info.Baggage}
@@ -160,7 +171,10 @@ func (d *dialogue) startProxy() {
 		d.enableWatchers()
 	}
 	d.pushClusters()
-	d.connInfo = filter.Conn{ID: 7, Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: d.tls}
+	d.connInfo = filter.Conn{
+		ID: 7, Local: netip.MustParseAddrPort("10.96.0.10:80"),
+		Remote: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: d.tls,
+	}
 	if slices.Contains(d.shownHeaders, "record") {
 		d.connInfo.TunnelStart, d.http.LogDetails = time.Now().Add(-time.Second).UnixNano(), telemetry.WantPolicyTime
 	}
@@ -204,10 +218,14 @@ func (d *dialogue) serveHBONEStream(s *h2.Stream) {
 		d.env.ServeStream(failingStream{s, d}, &d.connInfo, d.ForNewRequest(), d)
 		return
 	}
-	if _, err := s.ReadHead(&message.Head{}); err != nil || s.WriteHead(&message.Head{Status: 200}, false) != nil || s.Flush() != nil {
+	if _, err := s.ReadHead(&message.Head{}); err != nil || s.WriteHead(&message.Head{Status: 200}, false) != nil ||
+		s.Flush() != nil {
 		return
 	}
-	c := &Connection{Conn: s.Tunnel(), Info: &d.connInfo, Chains: d, HTTP2: d.http2, H2Options: &h2.Options{Logger: discardLogger}, Prefix: make([]byte, 3)}
+	c := &Connection{
+		Conn: s.Tunnel(), Info: &d.connInfo, Chains: d, HTTP2: d.http2, H2Options: &h2.Options{Logger: discardLogger},
+		Prefix: make([]byte, 3),
+	}
 	if _, err := io.ReadFull(c.Conn, c.Prefix); err != nil { // as who finds out the protocol does
 		return
 	}

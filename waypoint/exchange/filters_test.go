@@ -36,7 +36,10 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	"reads": func(v string) filter.HTTP { n, _ := strconv.Atoi(v); return bodyReadingFilter{limit: n} }, // looks at so much of both bodies, and says what it has seen
 	"sets": func(v string) filter.HTTP { // NAME:VALUE, a header of the request
 		name, value, _ := strings.Cut(v, ":")
-		return requestFunc(func(x *filter.Exchange) filter.Action { x.Request.Fields.SetName(name, value); return filter.Continue })
+		return requestFunc(func(x *filter.Exchange) filter.Action {
+			x.Request.Fields.SetName(name, value)
+			return filter.Continue
+		})
 	},
 	"waits": func(v string) filter.HTTP { // and gives up if the request ends meanwhile
 		return requestFunc(func(x *filter.Exchange) filter.Action {
@@ -95,7 +98,10 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	"forbids": func(v string) filter.HTTP { // by policy, or because the service that decides is "down"
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/none"}
-			return x.Reply(filter.Reply{Status: http.StatusForbidden, Details: v, Cause: map[string]failures.Cause{"down": failures.AuthorizationService}[v]})
+			return x.Reply(filter.Reply{
+				Status: http.StatusForbidden, Details: v,
+				Cause: map[string]failures.Cause{"down": failures.AuthorizationService}[v],
+			})
 		})
 	},
 	"allows": func(string) filter.HTTP {
@@ -108,8 +114,9 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	"looks": func(string) filter.HTTP { // at the request's route and trailers, and says what it has seen
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			route, cluster := x.Route()
-			return x.Reply(filter.Reply{Status: http.StatusOK, Details: fmt.Sprintf("route=%t,cluster=%s,own=%v,trailers=%s",
-				route != nil, cluster, x.PerRoute("test"), strings.TrimSpace(formatFields(x.Trailer())))})
+			return x.Reply(filter.Reply{Status: http.StatusOK,
+				Details: fmt.Sprintf("route=%t,cluster=%s,own=%v,trailers=%s",
+					route != nil, cluster, x.PerRoute("test"), strings.TrimSpace(formatFields(x.Trailer())))})
 		})
 	},
 	"stands-by": func(v string) filter.HTTP { return replyObserver{replacesReply: v == "and-answers"} },
@@ -122,7 +129,10 @@ var filterFactories = map[string]func(string) filter.HTTP{
 		})
 	},
 	"sleeps": func(v string) filter.HTTP { // whatever becomes of the request
-		return requestFunc(func(*filter.Exchange) filter.Action { time.Sleep(mustParseDuration(v)); return filter.Continue })
+		return requestFunc(func(*filter.Exchange) filter.Action {
+			time.Sleep(mustParseDuration(v))
+			return filter.Continue
+		})
 	},
 	"remembers": func(string) filter.HTTP { // something of the client in each place that filters have
 		return requestFunc(func(x *filter.Exchange) filter.Action {

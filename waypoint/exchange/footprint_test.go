@@ -38,7 +38,8 @@ func TestExchangeCacheFootprint(t *testing.T) {
 		w.http.AccessLogs = []filter.AccessLog{l}
 		w.sendRequests([]string{"GET /"})
 	})
-	t.Logf("a GET has something in %d of %d cache lines: %v", len(l.used), unsafe.Sizeof(exchange{})/cacheLineSize, l.used)
+	t.Logf("a GET has something in %d of %d cache lines: %v", len(l.used),
+		unsafe.Sizeof(exchange{})/cacheLineSize, l.used)
 	if len(l.used) > maxLines || len(l.used) == 0 {
 		t.Errorf("a GET has something in %d cache lines, and may in %d", len(l.used), maxLines)
 	}

@@ -43,11 +43,15 @@ func (e *exchange) startMirrors(f *route.Forward) {
 		}
 		e.env.Stats.Mirrors.Add(1)
 		bound := c.BindRequest(&e.req, e.x.Conn.Remote, e.x.Conn.Local) // by the name of the service, without the suffix
-		go sendMirror(c, cluster.PickContext{OriginalDst: e.x.Conn.Local, DynamicHost: e.req.Authority}, bound, head, e.body.newMirrorBody(), e.body.none, e.downstream.Version())
+		go sendMirror(c, cluster.PickContext{OriginalDst: e.x.Conn.Local, DynamicHost: e.req.Authority}, bound, head,
+			e.body.newMirrorBody(), e.body.none, e.downstream.Version())
 	}
 }
 
-func sendMirror(c *cluster.Cluster, pick cluster.PickContext, bound *cluster.Binding, head *message.Head, body *mirrorBody, noBody bool, v message.Version) {
+func sendMirror(
+	c *cluster.Cluster, pick cluster.PickContext, bound *cluster.Binding, head *message.Head, body *mirrorBody,
+	noBody bool, v message.Version,
+) {
 	defer body.release()
 	ctx, cancel := context.WithTimeout(body.ctx, mirrorTimeout)
 	lease, err := c.Lease(ctx, &pick, v, bound)

@@ -9,7 +9,8 @@ import (
 // A copy that falls too far behind its original is given up, and gives back what it holds.
 func TestSlowMirrorIsCanceled(t *testing.T) {
 	e := newExchange()
-	e.env, e.downstream = &Env{Budget: h2.NewBudget(1 << 30)}, &chunkedResponseStream{chunks: []string{"more", "to come"}}
+	e.env, e.downstream = &Env{Budget: h2.NewBudget(1 << 30)},
+		&chunkedResponseStream{chunks: []string{"more", "to come"}}
 	c := e.body.newMirrorBody()
 	c.enqueue(make([]byte, maxMirrorBacklog-1))
 	if c.enqueue([]byte("x")); c.ctx.Err() != nil || e.env.Budget.Held() != maxMirrorBacklog {

@@ -51,27 +51,44 @@ const retryOnAnyReset = route.Retry5xx | route.RetryGatewayError | route.RetryRe
 // 0 is the configuration's, and 408 is 504 when the client's request has come whole.
 var (
 	// Timeouts.
-	perTryTimeout             = newEndReason(504, "UT", "upstream_per_try_timeout", "upstream request timeout", failures.TryTimeout, "perTryTimeout", classTimeout|classPerTry, retryOnAnyReset)
-	perTryIdleTimeout         = newEndReason(504, "UT", "upstream_per_try_idle_timeout", "upstream request timeout", failures.IdleTimeout, "per_try_idle_timeout", classTimeout|classPerTry, retryOnAnyReset)
-	routeTimeout              = newEndReason(504, "UT", "response_timeout", "upstream request timeout", failures.RouteTimeout, "timeout", classTimeout, 0)
-	streamIdleTimeout         = newEndReason(408, "SI", "stream_idle_timeout", "stream timeout", failures.IdleTimeout, "stream_idle_timeout", classTimeout|classStream, 0)
-	maxStreamDuration         = newEndReason(408, "", "max_duration_timeout", "downstream duration timeout", failures.DurationLimit, "max_stream_duration", classTimeout|classStream, 0)
-	upstreamMaxStreamDuration = newEndReason(408, "UMSDR", "upstream_max_stream_duration_reached", "upstream max stream duration reached", failures.DurationLimit, "max_stream_duration", classTimeout|classStream, 0)
-	requestTimeout            = newEndReason(408, "", "request_overall_timeout", "request timeout", failures.SlowClient, "request_timeout", classTimeout|classStream, 0)
+	perTryTimeout = newEndReason(504, "UT", "upstream_per_try_timeout", "upstream request timeout",
+		failures.TryTimeout, "perTryTimeout", classTimeout|classPerTry, retryOnAnyReset)
+	perTryIdleTimeout = newEndReason(504, "UT", "upstream_per_try_idle_timeout", "upstream request timeout",
+		failures.IdleTimeout, "per_try_idle_timeout", classTimeout|classPerTry, retryOnAnyReset)
+	routeTimeout = newEndReason(504, "UT", "response_timeout", "upstream request timeout",
+		failures.RouteTimeout, "timeout", classTimeout, 0)
+	streamIdleTimeout = newEndReason(408, "SI", "stream_idle_timeout", "stream timeout", failures.IdleTimeout,
+		"stream_idle_timeout", classTimeout|classStream, 0)
+	maxStreamDuration = newEndReason(408, "", "max_duration_timeout", "downstream duration timeout",
+		failures.DurationLimit, "max_stream_duration", classTimeout|classStream, 0)
+	upstreamMaxStreamDuration = newEndReason(408, "UMSDR", "upstream_max_stream_duration_reached",
+		"upstream max stream duration reached", failures.DurationLimit, "max_stream_duration",
+		classTimeout|classStream, 0)
+	requestTimeout = newEndReason(408, "", "request_overall_timeout", "request timeout", failures.SlowClient,
+		"request_timeout", classTimeout|classStream, 0)
 	// interrupted: a filter has ended the request.
-	filterTimeout = newEndReason(504, "UT", "filter_timeout", "upstream request timeout", failures.RouteTimeout, "a timeout set by an extension", classTimeout|classStream, 0)
+	filterTimeout = newEndReason(504, "UT", "filter_timeout", "upstream request timeout", failures.RouteTimeout,
+		"a timeout set by an extension", classTimeout|classStream, 0)
 
 	// withdrawn means that a push ended the request. See recheck.go.
-	configChanged = newEndReason(503, "", "configuration_changed", "", failures.DurationLimit, recheck.DrainSetting, 0, 0)
+	configChanged = newEndReason(503, "", "configuration_changed", "", failures.DurationLimit,
+		recheck.DrainSetting, 0, 0)
 
 	// What happens to an attempt before the answer's head has come. The client gets this if there is no other attempt.
-	connectFailure    = newEndReason(503, "UF", "{}", "remote connection failure", failures.EndpointUnreachable, "", classEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
-	connectTimeout    = newEndReason(503, "UF", "{}", "connection timeout", failures.EndpointUnreachable, "", classEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
-	refusedStream     = newEndReason(503, "UR", "{}", "remote refused stream reset", failures.EndpointReset, "", classEndpoint, retryOnAnyReset|route.RetryRefusedStream)
-	remoteReset       = newEndReason(503, "UR", "{}", "remote reset", failures.EndpointReset, "", classEndpoint, retryOnAnyReset)
-	localReset        = newEndReason(503, "LR", "{}", "local reset", failures.EndpointReset, "", classEndpoint, retryOnAnyReset)
-	connTerminated    = newEndReason(503, "UC", "{}", "connection termination", failures.EndpointReset, "", classEndpoint, retryOnAnyReset)
-	protocolError     = newEndReason(502, "UPE", "{}", "protocol error", failures.BadAnswer, "", classEndpoint, retryOnAnyReset)
+	connectFailure = newEndReason(503, "UF", "{}", "remote connection failure", failures.EndpointUnreachable, "",
+		classEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
+	connectTimeout = newEndReason(503, "UF", "{}", "connection timeout", failures.EndpointUnreachable, "",
+		classEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
+	refusedStream = newEndReason(503, "UR", "{}", "remote refused stream reset", failures.EndpointReset, "",
+		classEndpoint, retryOnAnyReset|route.RetryRefusedStream)
+	remoteReset = newEndReason(503, "UR", "{}", "remote reset", failures.EndpointReset, "", classEndpoint,
+		retryOnAnyReset)
+	localReset = newEndReason(503, "LR", "{}", "local reset", failures.EndpointReset, "", classEndpoint,
+		retryOnAnyReset)
+	connTerminated = newEndReason(503, "UC", "{}", "connection termination", failures.EndpointReset, "",
+		classEndpoint, retryOnAnyReset)
+	protocolError = newEndReason(502, "UPE", "{}", "protocol error", failures.BadAnswer, "", classEndpoint,
+		retryOnAnyReset)
 	unsendableRequest = newEndReason(503, "LR", "{}", "local reset", failures.BadRequest, "", 0, 0)
 	// unwanted: an answer that the retry policy does not want; the client gets it if there is no other attempt.
 	retriableResponse = newEndReason(0, "", "", "", failures.Unknown, "", 0, 0)
@@ -79,35 +96,49 @@ var (
 	downstreamAborted = newEndReason(503, "", "{}", "local reset", failures.EndpointReset, "", 0, 0)
 
 	// There is no attempt.
-	noHealthyUpstream         = newEndReason(503, "UH", "no_healthy_upstream", "no healthy upstream", failures.NoEndpoints, "", 0, 0)
-	dnsOverflow               = newEndReason(503, "UO", "dns_cache_overflow", "DNS cache overflow", failures.NameNotFound, "", 0, 0)
-	dnsFailure                = newEndReason(503, "DF", "dns_resolution_failure", "DNS resolution failure", failures.NameNotFound, "", 0, 0)
+	noHealthyUpstream = newEndReason(503, "UH", "no_healthy_upstream", "no healthy upstream",
+		failures.NoEndpoints, "", 0, 0)
+	dnsOverflow = newEndReason(503, "UO", "dns_cache_overflow", "DNS cache overflow",
+		failures.NameNotFound, "", 0, 0)
+	dnsFailure = newEndReason(503, "DF", "dns_resolution_failure", "DNS resolution failure",
+		failures.NameNotFound, "", 0, 0)
 	poolOverflow              = newEndReason(503, "UO", "{}", "overflow", failures.CircuitBreaker, "", 0, 0)
-	unconditionalDropOverload = newEndReason(503, "UDO", "unconditional_drop_overload", "unconditional drop overload", failures.Dropped, "", 0, 0)
-	dropOverload              = newEndReason(503, "DO", "drop_overload", "drop overload", failures.Dropped, "", 0, 0)
+	unconditionalDropOverload = newEndReason(503, "UDO", "unconditional_drop_overload", "unconditional drop overload",
+		failures.Dropped, "", 0, 0)
+	dropOverload = newEndReason(503, "DO", "drop_overload", "drop overload", failures.Dropped, "", 0, 0)
 
 	// There is no place for the request to go to.
-	noRoute           = newEndReason(404, "NR", "route_not_found", "", failures.NoRoute, "", 0, 0)
-	noCluster         = newEndReason(0, "NC", "cluster_not_found", "", failures.NoDestination, "", 0, 0)
-	noService         = newEndReason(503, "UF", "upstream_reset_before_response_started{remote_connection_failure}", "", failures.NoService, "", 0, 0)
+	noRoute   = newEndReason(404, "NR", "route_not_found", "", failures.NoRoute, "", 0, 0)
+	noCluster = newEndReason(0, "NC", "cluster_not_found", "", failures.NoDestination, "", 0, 0)
+	noService = newEndReason(503, "UF", "upstream_reset_before_response_started{remote_connection_failure}", "",
+		failures.NoService, "", 0, 0)
 	redirectResponse  = newEndReason(0, "", "direct_response", "", failures.Unknown, "", 0, 0)
 	directResponse    = newEndReason(0, "", "direct_response", "", failures.ConfiguredAnswer, "", 0, 0)
-	unsupportedConfig = newEndReason(500, "NFCF", "config_refused", "the waypoint does not support the configuration for this request; see its log and /census", failures.RefusedConfig, "", 0, 0)
+	unsupportedConfig = newEndReason(500, "NFCF", "config_refused",
+		"the waypoint does not support the configuration for this request; see its log and /census",
+		failures.RefusedConfig, "", 0, 0)
 
 	// The request is not one that is taken.
-	requestHeadersTimeout = newEndReason(408, "", "request_header_timeout", "request header timeout", failures.SlowClient, "", 0, 0)
-	missingHost           = newEndReason(400, "", "missing_host_header", "", failures.BadRequest, "the Host header is missing", 0, 0)
-	badAuthority          = newEndReason(400, "DPE", "invalid_authority", "", failures.BadRequest, "the authority is not a valid host[:port]", 0, 0)
-	missingPath           = newEndReason(404, "", "missing_path_rejected", "", failures.BadRequest, "the path is missing", 0, 0)
-	relativePath          = newEndReason(404, "", "absolute_path_rejected", "", failures.BadRequest, "the path does not start with /", 0, 0)
-	badPath               = newEndReason(400, "", "path_normalization_failed", "", failures.BadRequest, "the path contains invalid characters or escaped slashes", 0, 0)
-	escapedSlashRedirect  = newEndReason(307, "", "path_normalization_failed", "", failures.Unknown, "", 0, 0)
-	upgradeRejected       = newEndReason(403, "", "upgrade_failed", "", failures.UpgradeRefused, "", 0, 0)
-	noClientIP            = newEndReason(0, "", "rejecting_because_detection_failed", "", failures.BadRequest,
+	requestHeadersTimeout = newEndReason(408, "", "request_header_timeout", "request header timeout",
+		failures.SlowClient, "", 0, 0)
+	missingHost = newEndReason(400, "", "missing_host_header", "", failures.BadRequest,
+		"the Host header is missing", 0, 0)
+	badAuthority = newEndReason(400, "DPE", "invalid_authority", "", failures.BadRequest,
+		"the authority is not a valid host[:port]", 0, 0)
+	missingPath = newEndReason(404, "", "missing_path_rejected", "", failures.BadRequest,
+		"the path is missing", 0, 0)
+	relativePath = newEndReason(404, "", "absolute_path_rejected", "", failures.BadRequest,
+		"the path does not start with /", 0, 0)
+	badPath = newEndReason(400, "", "path_normalization_failed", "", failures.BadRequest,
+		"the path contains invalid characters or escaped slashes", 0, 0)
+	escapedSlashRedirect = newEndReason(307, "", "path_normalization_failed", "", failures.Unknown, "", 0, 0)
+	upgradeRejected      = newEndReason(403, "", "upgrade_failed", "", failures.UpgradeRefused, "", 0, 0)
+	noClientIP           = newEndReason(0, "", "rejecting_because_detection_failed", "", failures.BadRequest,
 		"the header with the client's address is missing or invalid", 0, 0)
-	strictHeaderCheckFailed = newEndReason(400, "IH", "request_headers_failed_strict_check", "", failures.BadRequest, "", 0, 0)
-	overloaded              = newEndReason(503, "OM", "overload", "overload", failures.Overload, "", 0, 0)
-	filterError             = newEndReason(500, "", "filter_error", "", failures.FilterFailed, "", 0, 0)
+	strictHeaderCheckFailed = newEndReason(400, "IH", "request_headers_failed_strict_check", "",
+		failures.BadRequest, "", 0, 0)
+	overloaded  = newEndReason(503, "OM", "overload", "overload", failures.Overload, "", 0, 0)
+	filterError = newEndReason(500, "", "filter_error", "", failures.FilterFailed, "", 0, 0)
 
 	// The client gave up. Nobody gets an answer.
 	clientReset        = newEndReason(0, "DR", "http2.remote_reset", "", failures.NoAnswer, "", 0, 0)
@@ -118,7 +149,10 @@ var (
 var allEndReasons []*endReason
 
 // row makes an ending. flag is the short name of its response flag.
-func newEndReason(status int, flag, details, text string, cause failures.Cause, explanation string, kind endClass, retry route.RetryOn) *endReason {
+func newEndReason(
+	status int, flag, details, text string, cause failures.Cause, explanation string, kind endClass,
+	retry route.RetryOn,
+) *endReason {
 	f, err := telemetry.ParseFlag(flag)
 	if err != nil && flag != "" {
 		panic(err)
@@ -179,7 +213,8 @@ func resetDetails(when, reason string) string {
 // malformed is the answer to a head or a body that breaks the rules of its protocol. The codec knows which.
 func (e *exchange) malformedReply(m *message.MalformedError) filter.Reply {
 	e.env.Stats.Malformed.Add(1)
-	r := filter.Reply{Status: m.Status, Body: http.StatusText(m.Status), Details: m.Details, Flag: telemetry.FlagDownstreamProtocolError,
+	r := filter.Reply{Status: m.Status, Body: http.StatusText(m.Status), Details: m.Details,
+		Flag:  telemetry.FlagDownstreamProtocolError,
 		Cause: failures.BadRequest, Reason: m.Reason}
 	if m.Status == http.StatusNotFound {
 		r.Body = ""
@@ -264,7 +299,8 @@ func (e *exchange) acquireRetry() bool {
 // triesAgain tells whether another attempt follows an endpoint's answer.
 func (e *exchange) shouldRetryResponse(h *message.Head) bool {
 	s := &e.retry
-	return s.retryOn != 0 && s.isRetriableResponse(h) && (e.attemptIndex >= s.maxRetries || e.body.canReplay()) && e.acquireRetry()
+	return s.retryOn != 0 && s.isRetriableResponse(h) && (e.attemptIndex >= s.maxRetries || e.body.canReplay()) &&
+		e.acquireRetry()
 }
 
 // wantsAnswer tells whether an answer may be tried again (Envoy: wouldRetryFromHeaders). gRPC statuses count when they are in
@@ -284,7 +320,8 @@ func (s *retryState) isRetriableResponse(h *message.Head) bool {
 		s.retryOn&route.RetryRetriableStatusCodes != 0 && slices.Contains(s.policy.Statuses, st):
 		return true
 	}
-	if s.retryOn&route.RetryRetriableHeaders != 0 && slices.ContainsFunc(s.policy.RetriableHeaders, func(m route.HeaderMatch) bool { return m.Match(h) }) {
+	if s.retryOn&route.RetryRetriableHeaders != 0 &&
+		slices.ContainsFunc(s.policy.RetriableHeaders, func(m route.HeaderMatch) bool { return m.Match(h) }) {
 		return true
 	}
 	status := h.Fields.Value(header.GRPCStatus)
@@ -373,7 +410,10 @@ func (e *exchange) recordBodyFilterError(err error) {
 	if errors.Is(err, errNoMemory) {
 		r = overloaded.reply()
 	} else if reported, ok := errors.AsType[*filter.Reply](err); ok {
-		r = filter.Reply{Flag: reported.Flag, Details: cmp.Or(reported.Details, r.Details), Cause: cmp.Or(reported.Cause, r.Cause), Reason: reported.Reason}
+		r = filter.Reply{
+			Flag: reported.Flag, Details: cmp.Or(reported.Details, r.Details), Cause: cmp.Or(reported.Cause, r.Cause),
+			Reason: reported.Reason,
+		}
 	}
 	e.recordOutcome(r.Flag, r.Details)
 	t := e.ensureCold()
@@ -384,7 +424,8 @@ func (e *exchange) recordBodyFilterError(err error) {
 func (e *exchange) recordDownstreamReset() {
 	e.env.Stats.DownstreamReset.Add(1)
 	k := clientDisconnected
-	if reason := e.downstreamReset.Load(); e.downstream.Version() == message.HTTP2 && reason.Remote && !reason.ConnLost {
+	if reason := e.downstreamReset.Load(); e.downstream.Version() == message.HTTP2 && reason.Remote &&
+		!reason.ConnLost {
 		k = clientReset
 	}
 	e.recordOutcome(k.flag, k.details)

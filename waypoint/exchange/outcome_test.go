@@ -16,7 +16,8 @@ func TestEndReasonsHaveDetailsAndCause(t *testing.T) {
 		if r == retriableResponse { // the endpoint's answer says it all
 			continue
 		}
-		if r.details == "" || r.status >= 400 && r.cause == failures.Unknown && r != filterError || r.details == "{}" && r.body == "" {
+		if r.details == "" || r.status >= 400 && r.cause == failures.Unknown && r != filterError ||
+			r.details == "{}" && r.body == "" {
 			t.Errorf("ending %d: %+v", k, r)
 		}
 	}
@@ -27,16 +28,19 @@ func TestResetRepliesMatchEnvoy(t *testing.T) {
 	r := connectFailure.resetReply("delayed connect error: Connection refused", true)
 	if r.Status != 503 || r.Flag != telemetry.FlagUpstreamConnectionFailure ||
 		r.Details != "upstream_reset_before_response_started{remote_connection_failure|delayed_connect_error:_Connection_refused}" ||
-		r.Body != "upstream connect error or disconnect/reset before headers. retried and the latest reset reason: remote connection failure" {
+		r.Body != "upstream connect error or disconnect/reset before headers. retried and the latest reset reason: "+
+			"remote connection failure" {
 		t.Errorf("%+v", r)
 	}
-	if got := connTerminated.lateResetDetails(); got != "upstream_reset_after_response_started{connection_termination}" {
+	if got := connTerminated.lateResetDetails(); got !=
+		"upstream_reset_after_response_started{connection_termination}" {
 		t.Error(got)
 	}
 	if got := streamIdleTimeout.lateResetDetails(); got != "stream_idle_timeout" {
 		t.Error(got)
 	}
-	if got := poolOverflow.reply().Body; got != "upstream connect error or disconnect/reset before headers. reset reason: overflow" {
+	if got := poolOverflow.reply().Body; got !=
+		"upstream connect error or disconnect/reset before headers. reset reason: overflow" {
 		t.Error(got)
 	}
 }
@@ -49,7 +53,8 @@ func TestDropOverloadDropsFraction(t *testing.T) {
 		w.compileConfiguredRoute()
 		w.cluster.DropFraction, w.endpointScript = 0.25, slices.Repeat([]string{"200"}, requests)
 		got := w.sendRequests(slices.Repeat([]string{"GET /"}, requests))
-		if dropped := strings.Count(got, "= 503 DO drop_overload"); dropped < 25 || dropped > 135 || strings.Count(got, "= 200") != requests-dropped {
+		if dropped := strings.Count(got, "= 503 DO drop_overload"); dropped < 25 || dropped > 135 ||
+			strings.Count(got, "= 200") != requests-dropped {
 			t.Errorf("%d of %d are dropped", dropped, requests)
 		}
 	})

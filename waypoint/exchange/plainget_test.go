@@ -17,7 +17,8 @@ func TestPlainGet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
 		w.endpointScript = []string{"200 hello"}
-		w.compileRoute(`"route":{"cluster":"c","timeout":"0s","retry_policy":{"retry_on":"`+istiodDefaultRetryOn+`","num_retries":2}}`, "")
+		w.compileRoute(`"route":{"cluster":"c","timeout":"0s","retry_policy":{"retry_on":"`+istiodDefaultRetryOn+
+			`","num_retries":2}}`, "")
 		if got := w.sendRequests([]string{"GET /"}); !strings.HasPrefix(got, "< 200") {
 			t.Error(got)
 		}
@@ -29,7 +30,8 @@ func TestPlainGetTouchesFewFiles(t *testing.T) {
 	const maxFiles = 10
 	coveredBlocks := func(test string) map[string]bool { // places, as "file:line.column,line.column"
 		profile := filepath.Join(t.TempDir(), "profile")
-		if out, err := exec.CommandContext(t.Context(), "go", "test", "-run", test, "-coverprofile", profile, ".").CombinedOutput(); err != nil {
+		if out, err := exec.CommandContext(t.Context(), "go", "test", "-run", test, "-coverprofile", profile,
+			".").CombinedOutput(); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
 		text, err := os.ReadFile(profile)

@@ -40,8 +40,12 @@ func TestReleaseClearsRequestData(t *testing.T) {
 // A timer that fires when its request is over ends no other.
 func TestLateTimerSparesNextRequest(t *testing.T) {
 	for name, begin := range map[string]func(d *deadlines){
-		"a timer":           func(d *deadlines) { d.startTimer(time.Hour, maxStreamDuration).Stop() },
-		"the route's":       func(d *deadlines) { d.routeLimit = time.Hour; d.markRequestComplete(1); d.stopRouteTimeout() },
+		"a timer": func(d *deadlines) { d.startTimer(time.Hour, maxStreamDuration).Stop() },
+		"the route's": func(d *deadlines) {
+			d.routeLimit = time.Hour
+			d.markRequestComplete(1)
+			d.stopRouteTimeout()
+		},
 		"an idle timeout":   func(d *deadlines) { d.startIdleTimer(time.Hour, streamIdleTimeout).Stop() },
 		"an attempt's idle": func(d *deadlines) { d.startIdleTimer(time.Hour, perTryIdleTimeout).Stop() },
 	} {

@@ -11,7 +11,8 @@ var retainedFields = []string{
 	// The same for all requests.
 	".onReset", ".x.Callbacks", ".attempt.body.e", ".x.Request", ".x.Record", ".attempt.deadlines.generation",
 	// Each request sets these before it looks at them.
-	".noBody", ".head", ".grpc", ".answerEnds", ".loadNoted", ".small", ".attempt.body.none", ".attempt.deadlines.start", ".attempt.deadlines.moved",
+	".noBody", ".head", ".grpc", ".answerEnds", ".loadNoted", ".small", ".attempt.body.none",
+	".attempt.deadlines.start", ".attempt.deadlines.moved",
 	".x.Claimed", ".x.IgnorePathParameters", ".answer.none", ".attempt.body.bodyFilterChain.none",
 }
 

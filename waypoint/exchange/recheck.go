@@ -140,7 +140,9 @@ func (e *exchange) recordConfigChange() *filter.Denial {
 // withdraw ends a request that a push stopped before its response began.
 func (e *exchange) abortForConfigChange() {
 	if denial := e.recordConfigChange(); denial != nil && !e.wasSent() {
-		e.sendLocalReply(filter.Reply{Status: http.StatusForbidden, Body: "RBAC: access denied", Details: denial.Details})
+		e.sendLocalReply(filter.Reply{
+			Status: http.StatusForbidden, Body: "RBAC: access denied", Details: denial.Details,
+		})
 		return
 	}
 	e.downstream.Reset(message.InternalError)

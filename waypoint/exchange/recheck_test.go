@@ -56,7 +56,9 @@ func (p headerPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.Denial
 	if got, _ := x.Request.Get(name); stale || got != value {
 		return nil, !stale
 	}
-	return &filter.Denial{Details: "new_policy", Authz: telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/new"}}}, true
+	return &filter.Denial{
+		Details: "new_policy", Authz: telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/new"}},
+	}, true
 }
 
 // idleStream is a stream that records how it is reset.
@@ -99,7 +101,8 @@ func TestRecheckAffectsOnlyThePinnedRequest(t *testing.T) {
 			e.upstream = stubStream{resets: &resets}
 		}
 		e.recheck(1, nil, recheck.Result{Action: recheck.Deny, Denial: &filter.Denial{}}, false)
-		if (e.expiredReason() == configChanged) != c.wantReset || slices.Contains(resets, message.Cancel) != c.wantReset {
+		if (e.expiredReason() == configChanged) != c.wantReset ||
+			slices.Contains(resets, message.Cancel) != c.wantReset {
 			t.Errorf("%s: ending %v, resets %v; want a reset: %t", c.name, e.expiredReason(), resets, c.wantReset)
 		}
 	}

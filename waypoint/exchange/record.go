@@ -158,7 +158,9 @@ func receivedHeaderSize(h *message.Head, v message.Version) (all, fields uint64)
 func sentHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 	if v == message.HTTP2 {
 		n := namesAndValuesSize(&h.Fields)
-		for _, pseudo := range [...][2]string{{":authority", h.Authority}, {":path", h.Path}, {":method", h.Method}, {":scheme", h.Scheme}} {
+		for _, pseudo := range [...][2]string{
+			{":authority", h.Authority}, {":path", h.Path}, {":method", h.Method}, {":scheme", h.Scheme},
+		} {
 			if pseudo[1] != "" {
 				n += uint64(len(pseudo[0]) + len(pseudo[1]))
 			}
@@ -196,7 +198,8 @@ func namesAndValuesSize(f *header.Fields) uint64 {
 
 // failed tells whether there is something to diagnose.
 func (e *exchange) hasFailed() bool {
-	return e.cold != nil && e.cold.status != 0 || !e.responseComplete || e.rec.ResponseCode >= http.StatusInternalServerError || e.rec.GRPCStatus > 1
+	return e.cold != nil && e.cold.status != 0 || !e.responseComplete ||
+		e.rec.ResponseCode >= http.StatusInternalServerError || e.rec.GRPCStatus > 1
 }
 
 // metadata is what %METADATA(…)% and %DYNAMIC_METADATA(…)% see of an exchange.
@@ -262,7 +265,9 @@ func FindHeader(name string) func(telemetry.Headers) (string, bool) {
 
 // Lines implements telemetry.HeaderLines: pseudo-headers first.
 func (j *joinedHeaders) Lines(yield func(name, value string) bool) {
-	pseudo := [...][2]string{{":authority", j.Authority}, {":path", j.Path}, {":method", j.Method}, {":scheme", j.Scheme}, {":status", ""}}
+	pseudo := [...][2]string{
+		{":authority", j.Authority}, {":path", j.Path}, {":method", j.Method}, {":scheme", j.Scheme}, {":status", ""},
+	}
 	if j.Status != 0 {
 		pseudo[4][1] = strconv.Itoa(j.Status)
 	}
@@ -281,7 +286,8 @@ func (s *logFilterState) Plain(key string) (string, bool)     { return s.x.Filte
 func (s *logFilterState) Field(string, string) (string, bool) { return "", false }
 
 // tracingHeaders say something of tracing in a request.
-var tracingHeaderSet = header.NewIDSet(header.XEnvoyForceTrace, header.XClientTraceID, header.B3, header.XB3TraceID, header.XB3SpanID,
+var tracingHeaderSet = header.NewIDSet(header.XEnvoyForceTrace, header.XClientTraceID, header.B3, header.XB3TraceID,
+	header.XB3SpanID,
 	header.XB3ParentSpanID, header.XB3Sampled, header.XB3Flags, header.Traceparent, header.Tracestate)
 
 // startSpan decides about the trace, writes the decision into the request id, and begins the span.
@@ -319,6 +325,8 @@ func (c *traceCarrier) Set(h tracing.Header, value string) { c.Fields.Set(traceH
 func (c *traceCarrier) Del(h tracing.Header)               { c.Fields.Del(traceHeaderIDs[h]) }
 
 var traceHeaderIDs = [...]header.ID{
-	tracing.B3: header.B3, tracing.B3TraceID: header.XB3TraceID, tracing.B3SpanID: header.XB3SpanID, tracing.B3ParentSpanID: header.XB3ParentSpanID,
-	tracing.B3Sampled: header.XB3Sampled, tracing.Traceparent: header.Traceparent, tracing.Tracestate: header.Tracestate,
+	tracing.B3: header.B3, tracing.B3TraceID: header.XB3TraceID, tracing.B3SpanID: header.XB3SpanID,
+	tracing.B3ParentSpanID: header.XB3ParentSpanID,
+	tracing.B3Sampled:      header.XB3Sampled, tracing.Traceparent: header.Traceparent,
+	tracing.Tracestate: header.Tracestate,
 }

@@ -19,7 +19,8 @@ import (
 
 // prepare makes the head what filters, routes and the backend see; false: the request has been answered.
 func (e *exchange) prepareRequest() bool {
-	if !e.checkTarget() || (e.http.RejectUnderscores || e.http.DropUnderscores) && !e.checkUnderscores() || !e.normalizePath() {
+	if !e.checkTarget() || (e.http.RejectUnderscores || e.http.DropUnderscores) && !e.checkUnderscores() ||
+		!e.normalizePath() {
 		return false
 	}
 	e.sanitizeHeaders()
@@ -125,9 +126,10 @@ func (e *exchange) normalizePath() bool {
 		return true
 	}
 	path, unescaped, ok := pathnorm.Normalize(pathnorm.StripFragment(h.Path), pathnorm.Options{
-		Normalize:       e.http.NormalizePath,
-		MergeSlashes:    e.http.MergeSlashes,
-		UnescapeSlashes: e.http.EscapedSlashes != hcmv3.HttpConnectionManager_IMPLEMENTATION_SPECIFIC_DEFAULT && e.http.EscapedSlashes != hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
+		Normalize:    e.http.NormalizePath,
+		MergeSlashes: e.http.MergeSlashes,
+		UnescapeSlashes: e.http.EscapedSlashes != hcmv3.HttpConnectionManager_IMPLEMENTATION_SPECIFIC_DEFAULT &&
+			e.http.EscapedSlashes != hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
 	})
 	switch {
 	case !ok, unescaped && e.http.EscapedSlashes == hcmv3.HttpConnectionManager_REJECT_REQUEST:
@@ -159,7 +161,8 @@ var internalHeaders = header.NewIDSet(
 
 // droppedNames are the rest of the second group, which nothing here reads.
 var internalHeaderNames = [...]string{
-	"x-envoy-retriable-header-names", "x-envoy-retriable-status-codes", "x-envoy-hedge-on-per-try-timeout", "x-envoy-ip-tags",
+	"x-envoy-retriable-header-names", "x-envoy-retriable-status-codes", "x-envoy-hedge-on-per-try-timeout",
+	"x-envoy-ip-tags",
 	"x-envoy-original-url", "x-envoy-upstream-alt-stat-name", "x-envoy-upstream-rq-timeout-alt-response",
 }
 
@@ -174,7 +177,8 @@ func (e *exchange) sanitizeHeaders() {
 	}
 	h.Fields.DelFunc(func(f *header.Field) bool {
 		if f.ID == header.Other {
-			return strings.HasPrefix(f.Name, "x-envoy-") && slices.Contains(internalHeaderNames[:], f.Name) || e.http.UseRemoteAddress && slices.Contains(meshOnlyHeaderNames[:], f.Name)
+			return strings.HasPrefix(f.Name, "x-envoy-") && slices.Contains(internalHeaderNames[:], f.Name) ||
+				e.http.UseRemoteAddress && slices.Contains(meshOnlyHeaderNames[:], f.Name)
 		}
 		return internalHeaders.Has(f.ID) || f.ID == header.XForwardedClientCert && !e.keepsClientCert()
 	})
@@ -199,7 +203,8 @@ func (e *exchange) sanitizeHeaders() {
 		}
 	}
 	h.Scheme = cmp.Or(h.Scheme, scheme)
-	if local := e.x.Conn.Local; e.http.AppendXForwardedPort && local.IsValid() && (atEdge || !h.Fields.Has(header.XForwardedPort)) {
+	if local := e.x.Conn.Local; e.http.AppendXForwardedPort && local.IsValid() &&
+		(atEdge || !h.Fields.Has(header.XForwardedPort)) {
 		h.Fields.Set(header.XForwardedPort, strconv.Itoa(int(local.Port())))
 	}
 }
@@ -209,7 +214,8 @@ func (e *exchange) sanitizeHeaders() {
 // istiod sets on the HBONE port, concern CONNECT requests only, and those end here.
 func (e *exchange) keepsClientCert() bool {
 	mode := e.http.ClientCert
-	return mode == hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY || mode == hcmv3.HttpConnectionManager_FORWARD_ONLY && e.x.Conn.TLS
+	return mode == hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY ||
+		mode == hcmv3.HttpConnectionManager_FORWARD_ONLY && e.x.Conn.TLS
 }
 
 // identify gives the request its id and begins its span.

@@ -120,7 +120,8 @@ func (s *socketResponseStream) Read(p []byte) (int, error) {
 // Each read of a socket is a system call, so a long answer is not read through the small buffer in which a quiet one is waited for.
 func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 	const size = 1 << 20
-	e, up := &exchange{http: &compiled.HTTPManager{}, downstream: &slowClientStream{}}, &socketResponseStream{remaining: size}
+	e, up := &exchange{http: &compiled.HTTPManager{}, downstream: &slowClientStream{}},
+		&socketResponseStream{remaining: size}
 	e.copyResponse(up)
 	if !e.responseComplete || e.rec.BytesSent != size || up.reads > size/maxFilterChunk+1 {
 		t.Errorf("%d bytes in %d reads; ended: %t", e.rec.BytesSent, up.reads, e.responseComplete)

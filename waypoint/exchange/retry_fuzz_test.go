@@ -15,7 +15,9 @@ func FuzzGRPCTimeout(f *testing.F) {
 		f.Add(s)
 	}
 	form := regexp.MustCompile(`^[0-9]{1,8}[HMSmun]$`)
-	units := map[byte]time.Duration{'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': 1}
+	units := map[byte]time.Duration{
+		'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': 1,
+	}
 	f.Fuzz(func(t *testing.T, s string) {
 		got, ok := parseGRPCTimeout(s)
 		if ok != form.MatchString(s) {

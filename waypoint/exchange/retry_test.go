@@ -16,9 +16,13 @@ import (
 const istiodDefaultRetryOn = "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes"
 
 func TestRetryOnMatchesResets(t *testing.T) {
-	any := []*endReason{connectFailure, connectTimeout, refusedStream, remoteReset, localReset, connTerminated, protocolError, perTryTimeout, perTryIdleTimeout}
+	any := []*endReason{
+		connectFailure, connectTimeout, refusedStream, remoteReset, localReset, connTerminated, protocolError,
+		perTryTimeout, perTryIdleTimeout,
+	}
 	for on, want := range map[string][]*endReason{
-		istiodDefaultRetryOn: {connectFailure, connectTimeout, refusedStream}, "5xx": any, "gateway-error": any, "reset": any, "retriable-4xx": nil, "": nil,
+		istiodDefaultRetryOn: {connectFailure, connectTimeout, refusedStream}, "5xx": any, "gateway-error": any,
+		"reset": any, "retriable-4xx": nil, "": nil,
 	} {
 		s := &retryState{retryOn: route.ParseRetryOn(on), maxRetries: 2}
 		for _, k := range allEndReasons {
@@ -91,7 +95,9 @@ func TestRetryOnMatchesResponses(t *testing.T) {
 		{"deadline-exceeded,resource-exhausted,internal", nil, response(200, "grpc-status", "8"), true},
 		{"", nil, response(503), false},
 	} {
-		s := &retryState{retryOn: route.ParseRetryOn(c.on), policy: &route.RetryPolicy{Statuses: c.statuses}, maxRetries: 2}
+		s := &retryState{
+			retryOn: route.ParseRetryOn(c.on), policy: &route.RetryPolicy{Statuses: c.statuses}, maxRetries: 2,
+		}
 		if got := s.retryOn != 0 && s.isRetriableResponse(c.h); got != c.want {
 			t.Errorf("%q %v: %d %v: %v", c.on, c.statuses, c.h.Status, c.h.Fields.All(), got)
 		}
@@ -107,15 +113,41 @@ func TestEffectiveTimeouts(t *testing.T) {
 		total, perTry time.Duration
 	}{
 		{"none, istiod's default", route.Forward{}, false, nil, 0, 0},
-		{"the route's", route.Forward{Timeout: 5 * time.Second, Retry: &route.RetryPolicy{PerTryTimeout: time.Second}}, false, nil, 5 * time.Second, time.Second},
-		{"a per-try timeout that the whole is shorter than", route.Forward{Timeout: time.Second, Retry: &route.RetryPolicy{PerTryTimeout: 2 * time.Second}}, false, nil, time.Second, 0},
-		{"… or as long as", route.Forward{Timeout: time.Second, Retry: &route.RetryPolicy{PerTryTimeout: time.Second}}, false, nil, time.Second, 0},
+		{
+			"the route's", route.Forward{
+				Timeout: 5 * time.Second, Retry: &route.RetryPolicy{PerTryTimeout: time.Second},
+			}, false, nil, 5 * time.Second, time.Second,
+		},
+		{
+			"a per-try timeout that the whole is shorter than",
+			route.Forward{Timeout: time.Second, Retry: &route.RetryPolicy{PerTryTimeout: 2 * time.Second}}, false,
+			nil, time.Second, 0,
+		},
+		{
+			"… or as long as", route.Forward{
+				Timeout: time.Second, Retry: &route.RetryPolicy{PerTryTimeout: time.Second},
+			}, false, nil, time.Second, 0,
+		},
 		{"the client's", route.Forward{Timeout: 5 * time.Second}, false,
-			[]string{"x-envoy-upstream-rq-timeout-ms", "250", "x-envoy-upstream-rq-per-try-timeout-ms", "100"}, 250 * time.Millisecond, 100 * time.Millisecond},
-		{"nonsense of the client", route.Forward{Timeout: 5 * time.Second}, false, []string{"x-envoy-upstream-rq-timeout-ms", "-1"}, 5 * time.Second, 0},
-		{"grpc-timeout, bounded", route.Forward{UseGRPCTimeout: true, MaxGRPCTimeout: time.Second}, true, []string{"grpc-timeout", "5S"}, time.Second, 0},
-		{"grpc-timeout, unbounded", route.Forward{UseGRPCTimeout: true}, true, []string{"grpc-timeout", "5S"}, 5 * time.Second, 0},
-		{"grpc-timeout of a request that is no gRPC", route.Forward{UseGRPCTimeout: true}, false, []string{"grpc-timeout", "5S"}, 0, 0},
+			[]string{
+				"x-envoy-upstream-rq-timeout-ms", "250", "x-envoy-upstream-rq-per-try-timeout-ms", "100",
+			}, 250 * time.Millisecond, 100 * time.Millisecond},
+		{
+			"nonsense of the client", route.Forward{Timeout: 5 * time.Second}, false,
+			[]string{"x-envoy-upstream-rq-timeout-ms", "-1"}, 5 * time.Second, 0,
+		},
+		{
+			"grpc-timeout, bounded", route.Forward{UseGRPCTimeout: true, MaxGRPCTimeout: time.Second}, true,
+			[]string{"grpc-timeout", "5S"}, time.Second, 0,
+		},
+		{
+			"grpc-timeout, unbounded", route.Forward{UseGRPCTimeout: true}, true, []string{"grpc-timeout", "5S"},
+			5 * time.Second, 0,
+		},
+		{
+			"grpc-timeout of a request that is no gRPC", route.Forward{UseGRPCTimeout: true}, false,
+			[]string{"grpc-timeout", "5S"}, 0, 0,
+		},
 	} {
 		e := &exchange{}
 		e.rec.GRPC = c.grpc
@@ -132,7 +164,10 @@ func TestEffectiveTimeouts(t *testing.T) {
 			}
 		}
 	}
-	for in, want := range map[string]time.Duration{"1H": time.Hour, "2M": 2 * time.Minute, "3S": 3 * time.Second, "4m": 4 * time.Millisecond, "5u": 5 * time.Microsecond, "6n": 6} {
+	for in, want := range map[string]time.Duration{
+		"1H": time.Hour, "2M": 2 * time.Minute, "3S": 3 * time.Second, "4m": 4 * time.Millisecond,
+		"5u": 5 * time.Microsecond, "6n": 6,
+	} {
 		if got, ok := parseGRPCTimeout(in); !ok || got != want {
 			t.Errorf("%s: %v %v", in, got, ok)
 		}
@@ -153,14 +188,16 @@ func TestGRPCTimeoutIsCappedByRoute(t *testing.T) {
 		header           string
 		maxTimeout, want time.Duration
 	}{
-		{"", 0, 0}, {"", time.Minute, time.Minute}, {"soon", time.Minute, time.Minute}, {"0S", time.Minute, time.Minute}, {"0S", 0, 0},
+		{"", 0, 0}, {"", time.Minute, time.Minute}, {"soon", time.Minute, time.Minute},
+		{"0S", time.Minute, time.Minute}, {"0S", 0, 0},
 		{"1n", time.Minute, 1}, {"10S", time.Minute, 10 * time.Second}, {"12345678u", 0, 12345678 * time.Microsecond},
 		{"2562047H", 0, 2562047 * time.Hour}, {"2562048H", 0, math.MaxInt64},
 	} {
 		e := &exchange{}
 		e.rec.GRPC = true
 		e.req.Fields.Append("grpc-timeout", c.header)
-		if got, _ := e.effectiveTimeouts(&route.Forward{Timeout: time.Second, UseGRPCTimeout: true, MaxGRPCTimeout: c.maxTimeout}); got != c.want {
+		if got, _ := e.effectiveTimeouts(&route.Forward{Timeout: time.Second, UseGRPCTimeout: true,
+			MaxGRPCTimeout: c.maxTimeout}); got != c.want {
 			t.Errorf("%q, up to %v: %v, want %v", c.header, c.maxTimeout, got, c.want)
 		}
 	}
@@ -179,7 +216,8 @@ func TestOversizedHeaderValuesAreIgnored(t *testing.T) {
 	}
 	for text, want := range map[string]uint32{"4294967295": math.MaxUint32, "4294967296": 3} {
 		s := &retryState{}
-		if s.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 3}, new(parseFields([]string{"x-envoy-max-retries:" + text}))); s.maxRetries != want {
+		if s.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 3},
+			new(parseFields([]string{"x-envoy-max-retries:" + text}))); s.maxRetries != want {
 			t.Errorf("%s: %d retries", text, s.maxRetries)
 		}
 	}
@@ -203,7 +241,10 @@ func TestRetryHeadersAreAppliedAndRemoved(t *testing.T) {
 // The pause before another attempt is anything below a limit that doubles, up to the policy's.
 func TestRetryBackoffDoublesUpToMax(t *testing.T) {
 	s := &retryState{policy: &defaultRetryPolicy}
-	for attempt, limit := range map[uint32]time.Duration{0: 25 * time.Millisecond, 1: 50 * time.Millisecond, 3: 200 * time.Millisecond, 4: 250 * time.Millisecond, 99: 250 * time.Millisecond} {
+	for attempt, limit := range map[uint32]time.Duration{
+		0: 25 * time.Millisecond, 1: 50 * time.Millisecond, 3: 200 * time.Millisecond, 4: 250 * time.Millisecond,
+		99: 250 * time.Millisecond,
+	} {
 		var longest time.Duration
 		for range 1000 {
 			longest = max(longest, s.nextBackoff(attempt))
@@ -243,7 +284,10 @@ func TestClassifySendError(t *testing.T) {
 		clientAborted bool
 		want          string
 	}{
-		{err: &message.ResetError{Code: message.RefusedStream, ConnLost: true}, want: "remote refused stream reset, unsent"},
+		{
+			err:  &message.ResetError{Code: message.RefusedStream, ConnLost: true},
+			want: "remote refused stream reset, unsent",
+		},
 		{err: &message.ResetError{Code: message.RefusedStream, Remote: true}, want: "remote refused stream reset"},
 		{err: &message.ResetError{Code: message.Cancel, Remote: true}},
 		{err: io.ErrClosedPipe, want: "local reset"},

@@ -187,12 +187,16 @@ type testEnv struct {
 func newTestEnv(t *testing.T) *testEnv {
 	w := &testEnv{t: t}
 	w.cluster = &compiled.Cluster{Name: "c",
-		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited},
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited,
+		},
 		Endpoints: []*compiled.Endpoint{{
-			Key: "e", DisplayName: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}},
+			Key: "e", DisplayName: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1,
+			Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}},
 		}},
 	}
-	w.http = &compiled.HTTPManager{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH, SuppressEnvoyHeaders: true,
+	w.http = &compiled.HTTPManager{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10,
+		ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH, SuppressEnvoyHeaders: true,
 		AccessLogs: []filter.AccessLog{w}}
 	w.chain.HTTP = w.http
 	return w
@@ -208,7 +212,8 @@ func (w *testEnv) compileRoute(action, host string) {
 		action = `"match":{"prefix":"/"},` + action
 	}
 	routes := `[{` + action + `}]`
-	if err := protojson.Unmarshal([]byte(`{"virtual_hosts":[{"name":"v","domains":["*"],"routes":`+routes+host+`}]}`), rc); err != nil {
+	if err := protojson.Unmarshal([]byte(`{"virtual_hosts":[{"name":"v","domains":["*"],"routes":`+routes+host+`}]}`),
+		rc); err != nil {
 		w.t.Fatal(err)
 	}
 	var err error
@@ -281,7 +286,8 @@ func (w *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 		}
 		if script == &w.mirrorScript {
 			w.mu.Lock()
-			w.mirroredLines = append(w.mirroredLines, strings.TrimSpace(fmt.Sprintf("~ %s %s %s %s", r.Method, r.RequestURI, r.Host, compressTrailingRun(string(body)))))
+			w.mirroredLines = append(w.mirroredLines, strings.TrimSpace(fmt.Sprintf("~ %s %s %s %s", r.Method,
+				r.RequestURI, r.Host, compressTrailingRun(string(body)))))
 			w.mu.Unlock()
 		}
 		action, rest, _ := strings.Cut(w.popAction(script), " ")
@@ -348,11 +354,16 @@ func (w *testEnv) sendRequests(requests []string) string {
 func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	logger := slog.New(slog.DiscardHandler)
 	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: logger})
-	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: w.cluster.CircuitBreakers, Endpoints: []*compiled.Endpoint{{
-		Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1, Hops: []compiled.Hop{{Dial: mirrorAddress}},
-	}}}
+	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: w.cluster.CircuitBreakers,
+		Endpoints: []*compiled.Endpoint{{
+			Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1,
+			Hops: []compiled.Hop{{Dial: mirrorAddress}},
+		}}}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": w.cluster, "m": mirrorCluster}})
-	env := &Env{Clusters: m, Logger: logger, Budget: w.budget, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
+	env := &Env{
+		Clusters: m, Logger: logger, Budget: w.budget,
+		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
+	}
 	client, server := net.Pipe()
 	served := make(chan struct{})
 	go func() {

@@ -25,7 +25,11 @@ var scenarioSettings = map[string]func(w *testEnv, value string){
 	},
 	"chain strips-dot": func(w *testEnv, _ string) { w.http.StripHostDot = true },
 	"chain slashes": func(w *testEnv, v string) {
-		w.http.EscapedSlashes = map[string]hcmv3.HttpConnectionManager_PathWithEscapedSlashesAction{"rejected": hcmv3.HttpConnectionManager_REJECT_REQUEST, "redirected": hcmv3.HttpConnectionManager_UNESCAPE_AND_REDIRECT, "unescaped": hcmv3.HttpConnectionManager_UNESCAPE_AND_FORWARD}[v]
+		w.http.EscapedSlashes = map[string]hcmv3.HttpConnectionManager_PathWithEscapedSlashesAction{
+			"rejected":   hcmv3.HttpConnectionManager_REJECT_REQUEST,
+			"redirected": hcmv3.HttpConnectionManager_UNESCAPE_AND_REDIRECT,
+			"unescaped":  hcmv3.HttpConnectionManager_UNESCAPE_AND_FORWARD,
+		}[v]
 	},
 	"chain underscores": func(w *testEnv, v string) {
 		w.http.DropUnderscores, w.http.RejectUnderscores = v == "dropped", v == "rejected"
@@ -33,7 +37,9 @@ var scenarioSettings = map[string]func(w *testEnv, value string){
 	"chain idle":           func(w *testEnv, v string) { w.http.StreamIdleTimeout = mustParseDuration(v) },
 	"chain lasts":          func(w *testEnv, v string) { w.http.MaxStreamDuration = mustParseDuration(v) },
 	"chain request-within": func(w *testEnv, v string) { w.http.RequestTimeout = mustParseDuration(v) },
-	"chain certificates":   func(w *testEnv, _ string) { w.http.ClientCert = hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY },
+	"chain certificates": func(w *testEnv, _ string) {
+		w.http.ClientCert = hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY
+	},
 	"chain server": func(w *testEnv, v string) {
 		w.http.ServerName, w.http.ServerHeader = v, hcmv3.HttpConnectionManager_OVERWRITE
 	},
@@ -51,8 +57,11 @@ var scenarioSettings = map[string]func(w *testEnv, value string){
 	"cluster refused":       func(w *testEnv, v string) { w.cluster.ConfigErr = errors.New(v) },
 	"cluster lasts":         func(w *testEnv, v string) { w.cluster.MaxStreamDuration = mustParseDuration(v) },
 	"cluster full":          func(w *testEnv, _ string) { w.cluster.CircuitBreakers.MaxRequests = 0 },
-	"cluster retries":       func(w *testEnv, v string) { n, _ := strconv.Atoi(v); w.cluster.CircuitBreakers.MaxRetries = uint32(n) },
-	"cluster called":        func(w *testEnv, v string) { w.cluster.Endpoints[0].Hostname = v },
+	"cluster retries": func(w *testEnv, v string) {
+		n, _ := strconv.Atoi(v)
+		w.cluster.CircuitBreakers.MaxRetries = uint32(n)
+	},
+	"cluster called": func(w *testEnv, v string) { w.cluster.Endpoints[0].Hostname = v },
 	"chain page": func(w *testEnv, v string) { // JSON of a local_reply_config
 		c := &hcmv3.LocalReplyConfig{}
 		err := protojson.Unmarshal([]byte(v), c)
@@ -67,18 +76,25 @@ var scenarioSettings = map[string]func(w *testEnv, value string){
 	"cluster empty":           func(w *testEnv, _ string) { w.cluster.Endpoints = nil },
 	"chain speaks":            func(w *testEnv, v string) { w.http2, w.onHBONEPort = v != "HTTP/1.1", v == "HBONE" },
 	"chain head-within":       func(w *testEnv, v string) { w.http.RequestHeadersTimeout = mustParseDuration(v) },
-	"chain serves":            func(w *testEnv, v string) { n, _ := strconv.Atoi(v); w.http.Lifetime.MaxRequests = uint32(n) },
-	"chain lives":             func(w *testEnv, v string) { w.http.Lifetime.Duration = mustParseDuration(v) },
+	"chain serves": func(w *testEnv, v string) {
+		n, _ := strconv.Atoi(v)
+		w.http.Lifetime.MaxRequests = uint32(n)
+	},
+	"chain lives": func(w *testEnv, v string) { w.http.Lifetime.Duration = mustParseDuration(v) },
 	"chain rests": func(w *testEnv, v string) {
 		w.http.IdleTimeout, w.http.DrainTimeout = mustParseDuration(v), 5*time.Second
 	},
-	"chain makes-ids":             func(w *testEnv, v string) { w.http.GenerateRequestID, w.http.PreserveRequestID = true, v == "if-none" },
-	"chain forwards-certificates": func(w *testEnv, _ string) { w.http.ClientCert = hcmv3.HttpConnectionManager_FORWARD_ONLY },
-	"chain crowded":               func(w *testEnv, _ string) { w.memoryExhausted = true },
-	"chain over-tls":              func(w *testEnv, _ string) { w.tls = true },
-	"chain refused":               func(w *testEnv, v string) { w.chain.ConfigErr = errors.New(v) },
-	"chain extends-connect":       func(w *testEnv, _ string) { w.http.HTTP2.AllowConnect = true },
-	"cluster speaks":              func(w *testEnv, _ string) { w.cluster.Protocol = compiled.UpstreamHTTP2 },
+	"chain makes-ids": func(w *testEnv, v string) {
+		w.http.GenerateRequestID, w.http.PreserveRequestID = true, v == "if-none"
+	},
+	"chain forwards-certificates": func(w *testEnv, _ string) {
+		w.http.ClientCert = hcmv3.HttpConnectionManager_FORWARD_ONLY
+	},
+	"chain crowded":         func(w *testEnv, _ string) { w.memoryExhausted = true },
+	"chain over-tls":        func(w *testEnv, _ string) { w.tls = true },
+	"chain refused":         func(w *testEnv, v string) { w.chain.ConfigErr = errors.New(v) },
+	"chain extends-connect": func(w *testEnv, _ string) { w.http.HTTP2.AllowConnect = true },
+	"cluster speaks":        func(w *testEnv, _ string) { w.cluster.Protocol = compiled.UpstreamHTTP2 },
 	"cluster queue": func(w *testEnv, v string) { // for its one connection
 		n, _ := strconv.Atoi(v)
 		w.cluster.CircuitBreakers.MaxConnections, w.cluster.CircuitBreakers.MaxPending = 1, uint32(n)
@@ -90,7 +106,9 @@ var scenarioSettings = map[string]func(w *testEnv, value string){
 	},
 	"cluster second": func(w *testEnv, _ string) { // an endpoint of the same priority, which gets each tenth request
 		w.cluster.LB.Policy, w.cluster.Endpoints[0].Weight = compiled.RoundRobin, 9
-		w.cluster.Endpoints = append(w.cluster.Endpoints, &compiled.Endpoint{Key: "spare", DisplayName: "spare", Address: netip.MustParseAddrPort("10.0.0.3:80"), Weight: 1})
+		w.cluster.Endpoints = append(w.cluster.Endpoints, &compiled.Endpoint{
+			Key: "spare", DisplayName: "spare", Address: netip.MustParseAddrPort("10.0.0.3:80"), Weight: 1,
+		})
 	},
 	"cluster inside": func(w *testEnv, v string) { // an internal listener
 		w.cluster.InternalListener = &compiled.InternalListener{Name: v}
@@ -103,11 +121,15 @@ var scenarioSettings = map[string]func(w *testEnv, value string){
 		w.cluster.Endpoints, w.cluster.DynamicDNS = nil, &compiled.DynamicDNS{HostWildcard: "*.example", MaxNames: n}
 	},
 	"cluster ejects-unreachable": func(w *testEnv, _ string) { // after two failures to connect, one after the other
-		w.cluster.Outlier = &compiled.OutlierDetection{SplitLocalOrigin: true, ConsecutiveLocalOriginFailure: 2, EnforceLocalOrigin: 100,
-			Interval: time.Minute, BaseEjectionTime: time.Minute, MaxEjectionPercent: 100}
+		w.cluster.Outlier = &compiled.OutlierDetection{SplitLocalOrigin: true, ConsecutiveLocalOriginFailure: 2,
+			EnforceLocalOrigin: 100,
+			Interval:           time.Minute, BaseEjectionTime: time.Minute, MaxEjectionPercent: 100}
 	},
 	"cluster ejects": func(w *testEnv, _ string) { // after one failure
-		w.cluster.Outlier = &compiled.OutlierDetection{Consecutive5xx: 1, EnforceConsecutive5xx: 100, Interval: time.Minute, BaseEjectionTime: time.Minute, MaxEjectionPercent: 100}
+		w.cluster.Outlier = &compiled.OutlierDetection{
+			Consecutive5xx: 1, EnforceConsecutive5xx: 100, Interval: time.Minute, BaseEjectionTime: time.Minute,
+			MaxEjectionPercent: 100,
+		}
 	},
 }
 

@@ -63,7 +63,8 @@ func (p *testPeer) recordReset(resetErr *message.ResetError) {
 }
 
 // usual are the headers that all messages have.
-var commonHeadersPattern = regexp.MustCompile(`date: [^\r]*\r\n|x-forwarded-proto: http\r\n| date:\w+, [^G]*GMT| x-forwarded-proto:http\b`)
+var commonHeadersPattern = regexp.MustCompile(
+	`date: [^\r]*\r\n|x-forwarded-proto: http\r\n| date:\w+, [^G]*GMT| x-forwarded-proto:http\b`)
 
 // tell returns what the party has got since it was asked last.
 func (p *testPeer) takeEvents() (events []peerEvent) {

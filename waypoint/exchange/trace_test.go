@@ -59,7 +59,9 @@ func newZipkinTracer(t *testing.T) (_ *tracing.Tracer, spans func() []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tracer, _, err := p.Tracer(&hcmv3.HttpConnectionManager_Tracing{Provider: &tracev3.Tracing_Http{ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: config}}}, tracing.DefaultRequestID)
+	tracer, _, err := p.Tracer(&hcmv3.HttpConnectionManager_Tracing{
+		Provider: &tracev3.Tracing_Http{ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: config}},
+	}, tracing.DefaultRequestID)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,22 +87,41 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 		span               string // "": it is not sampled
 		want               string // the operation in the answer, then what the endpoint has
 	}{
-		{`{"operation":"route"}`, "x-request-id:" + id + parent, "route", `operation:route "GET / a x-request-id:` + marked + " x-b3-sampled:1"},
-		{`{"operation":"route"}`, "x-request-id:" + id + parent + " x-envoy-decorator-operation:gateway", "gateway", `length:72 "GET / a x-request-id:` + marked + " x-b3-sampled:1"},
-		{`{"operation":"quiet","propagate":false}`, "x-request-id:" + id + parent, "quiet", `length:72 "GET / a x-request-id:` + marked + " x-b3-sampled:1"},
-		{`{"operation":"never"}`, "x-request-id:" + id + parent + " x-b3-sampled:0", "", `operation:never "GET / a x-request-id:` + marked + " x-b3-sampled:0"},
+		{
+			`{"operation":"route"}`, "x-request-id:" + id + parent, "route",
+			`operation:route "GET / a x-request-id:` + marked + " x-b3-sampled:1",
+		},
+		{
+			`{"operation":"route"}`, "x-request-id:" + id + parent + " x-envoy-decorator-operation:gateway", "gateway",
+			`length:72 "GET / a x-request-id:` + marked + " x-b3-sampled:1",
+		},
+		{
+			`{"operation":"quiet","propagate":false}`, "x-request-id:" + id + parent, "quiet",
+			`length:72 "GET / a x-request-id:` + marked + " x-b3-sampled:1",
+		},
+		{
+			`{"operation":"never"}`, "x-request-id:" + id + parent + " x-b3-sampled:0", "",
+			`operation:never "GET / a x-request-id:` + marked + " x-b3-sampled:0",
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			tracer, spans := newZipkinTracer(t)
 			w := newTestEnv(t)
 			w.compileRoute(`"decorator":`+c.decorator+`,"route":{"cluster":"c"}`, "")
-			w.http.Tracer, w.shownHeaders, w.endpointScript = tracer, []string{"x-envoy-decorator-operation"}, []string{"sees x-request-id x-b3-sampled"}
+			w.http.Tracer, w.shownHeaders, w.endpointScript = tracer, []string{"x-envoy-decorator-operation"},
+				[]string{"sees x-request-id x-b3-sampled"}
 			var callout message.Head
 			var e *exchange
-			w.http.Filters = []compiled.Filter{compiled.NewFilter(requestFunc(func(x *filter.Exchange) filter.Action { x.InjectTrace(&callout); return filter.Continue }))}
+			w.http.Filters = []compiled.Filter{
+				compiled.NewFilter(requestFunc(func(x *filter.Exchange) filter.Action {
+					x.InjectTrace(&callout)
+					return filter.Continue
+				})),
+			}
 			w.http.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
 				e = (*exchange)(r.Metadata.(*logMetadata))
-				if r.TraceID != "000000000000000a" || r.SpanID != "000000000000000b" || r.RequestID != marked || r.Sampled != (c.span != "") || (r.Wanted == telemetry.WantPolicyTime) != r.Sampled {
+				if r.TraceID != "000000000000000a" || r.SpanID != "000000000000000b" || r.RequestID != marked ||
+					r.Sampled != (c.span != "") || (r.Wanted == telemetry.WantPolicyTime) != r.Sampled {
 					t.Errorf("%s: %+v", c.request, r)
 				}
 			})}
@@ -123,7 +144,8 @@ func TestRepeatedHeadersInLogsAndTraces(t *testing.T) {
 	h := &message.Head{Authority: "a", Fields: parseFields(strings.Fields("b3:1 b3:2 tracestate:3 tracestate:4"))}
 	value := func(v string, _ bool) string { return v }
 	j, c := (*joinedHeaders)(h), (*traceCarrier)(h)
-	if got := fmt.Sprint([]string{value(j.Get("b3")), value(j.First("b3")), value(FindHeader("b3")(j)), value(FindHeader("b3")(c)), value(c.Get("b3")), value(c.Get("tracestate"))}); got != "[1,2 1 1 1 1 3,4]" {
+	if got := fmt.Sprint([]string{value(j.Get("b3")), value(j.First("b3")), value(FindHeader("b3")(j)),
+		value(FindHeader("b3")(c)), value(c.Get("b3")), value(c.Get("tracestate"))}); got != "[1,2 1 1 1 1 3,4]" {
 		t.Error(got)
 	}
 	c.Del(tracing.B3)

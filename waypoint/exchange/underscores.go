@@ -31,7 +31,9 @@ func (e *exchange) checkUnderscores() bool {
 	if c, ok := e.downstream.(http1Stream); ok {
 		c.CloseAfter()
 	}
-	e.sendLocalReply(e.malformedReply(&message.MalformedError{Status: http.StatusBadRequest, Details: "http1.unexpected_underscore", Reason: "underscore in a header name"}))
+	e.sendLocalReply(e.malformedReply(&message.MalformedError{
+		Status: http.StatusBadRequest, Details: "http1.unexpected_underscore", Reason: "underscore in a header name",
+	}))
 	return false
 }
 
@@ -48,7 +50,10 @@ func (u underscoreFilter) apply(f *header.Fields) bool {
 // Data implements [filter.Body] for trailers.
 func (u underscoreFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	if trailers != nil && !u.apply(trailers) {
-		return nil, &filter.Reply{Status: http.StatusBadRequest, Details: "unexpected_underscore", Body: http.StatusText(http.StatusBadRequest)}
+		return nil, &filter.Reply{
+			Status: http.StatusBadRequest, Details: "unexpected_underscore",
+			Body: http.StatusText(http.StatusBadRequest),
+		}
 	}
 	return p, nil
 }

@@ -38,7 +38,8 @@ func newTestMetadata(t *testing.T, origin string) *corev3.Metadata {
 func TestRecordExposesMetadataAndHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
-		w.compileRoute(`"metadata":{"filter_metadata":{"mine":{"from":"route"}}},"route":{"cluster":"c"}`, `,"metadata":{"filter_metadata":{"mine":{"from":"host"}}}`)
+		w.compileRoute(`"metadata":{"filter_metadata":{"mine":{"from":"route"}}},"route":{"cluster":"c"}`,
+			`,"metadata":{"filter_metadata":{"mine":{"from":"host"}}}`)
 		w.cluster.Metadata = newTestMetadata(t, "cluster")
 		w.cluster.Endpoints[0].Metadata = newTestMetadata(t, "endpoint")
 		w.http.Filters = []compiled.Filter{compiled.NewFilter(requestFunc(func(x *filter.Exchange) filter.Action {
@@ -50,7 +51,9 @@ func TestRecordExposesMetadataAndHeaders(t *testing.T) {
 		w.http.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
 			seen++
 			for source, want := range map[telemetry.MetadataSource]string{
-				telemetry.MetadataRequest: "filter", telemetry.MetadataRoute: "route", telemetry.MetadataVirtualHost: "host", telemetry.MetadataCluster: "cluster", telemetry.MetadataUpstreamHost: "endpoint",
+				telemetry.MetadataRequest: "filter", telemetry.MetadataRoute: "route",
+				telemetry.MetadataVirtualHost: "host", telemetry.MetadataCluster: "cluster",
+				telemetry.MetadataUpstreamHost: "endpoint",
 			} {
 				if got := r.Metadata.Lookup(source, "mine", []string{"from"}).GetStringValue(); got != want {
 					t.Errorf("metadata of the %s: %q", want, got)
@@ -66,11 +69,13 @@ func TestRecordExposesMetadataAndHeaders(t *testing.T) {
 				t.Error("a text has no fields")
 			}
 			for headers, want := range map[telemetry.Headers]string{
-				r.RequestHeaders: ":authority=a :path=/a :method=POST :scheme=http x-a=1 x-a=2", r.ResponseHeaders: ":status=200 content-length=5",
+				r.RequestHeaders:  ":authority=a :path=/a :method=POST :scheme=http x-a=1 x-a=2",
+				r.ResponseHeaders: ":status=200 content-length=5",
 			} {
 				var got []string
 				headers.(telemetry.HeaderLines).Lines(func(name, value string) bool {
-					if !slices.Contains([]string{"date", "x-forwarded-proto", "x-forwarded-for"}, name) && (name != "content-length" || strings.HasPrefix(got[0], ":status")) {
+					if !slices.Contains([]string{"date", "x-forwarded-proto", "x-forwarded-for"}, name) &&
+						(name != "content-length" || strings.HasPrefix(got[0], ":status")) {
 						got = append(got, name+"="+value)
 					}
 					return true
@@ -95,7 +100,10 @@ func TestRecordExposesMetadataAndHeaders(t *testing.T) {
 		w = newTestEnv(t)
 		w.compileRoute(`"route":{"cluster":"c"}`, "")
 		w.http.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
-			for _, source := range []telemetry.MetadataSource{telemetry.MetadataRoute, telemetry.MetadataVirtualHost, telemetry.MetadataCluster, telemetry.MetadataUpstreamHost} {
+			for _, source := range []telemetry.MetadataSource{
+				telemetry.MetadataRoute, telemetry.MetadataVirtualHost, telemetry.MetadataCluster,
+				telemetry.MetadataUpstreamHost,
+			} {
 				if v := r.Metadata.Lookup(source, "mine", nil); v != nil {
 					t.Errorf("metadata %v", v)
 				}
@@ -120,8 +128,12 @@ func TestInvalidHTTP2TargetsAreRejected(t *testing.T) {
 			w := newTestEnv(t)
 			w.compileRoute(`"route":{"cluster":"c"}`, "")
 			w.endpointScript, w.http2 = []string{"200"}, true
-			w.http.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) { details = r.ResponseCodeDetails })}
-			w.withClientConn(func(client net.Conn) { status = sendHTTP2Request(t, client, c.method, c.authority, c.path) })
+			w.http.AccessLogs = []filter.AccessLog{
+				logFunc(func(r *telemetry.Record) { details = r.ResponseCodeDetails }),
+			}
+			w.withClientConn(func(client net.Conn) {
+				status = sendHTTP2Request(t, client, c.method, c.authority, c.path)
+			})
 		})
 		if got := strings.TrimSpace(status + " " + strings.TrimPrefix(details, "via_upstream")); got != c.want {
 			t.Errorf("%s %q %q: %s, want %s", c.method, c.authority, c.path, got, c.want)
@@ -135,7 +147,9 @@ func sendHTTP2Request(t *testing.T, c net.Conn, method, authority, path string) 
 	f := http2.NewFramer(c, c)
 	var block strings.Builder
 	e := hpack.NewEncoder(&block)
-	for _, p := range [][2]string{{":method", method}, {":scheme", "http"}, {":authority", authority}, {":path", path}} {
+	for _, p := range [][2]string{
+		{":method", method}, {":scheme", "http"}, {":authority", authority}, {":path", path},
+	} {
 		if p[1] != "" {
 			if err := e.WriteField(hpack.HeaderField{Name: p[0], Value: p[1]}); err != nil {
 				t.Fatal(err)
@@ -145,7 +159,9 @@ func sendHTTP2Request(t *testing.T, c net.Conn, method, authority, path string) 
 	go func() { // a pipe has no room: somebody has to read meanwhile
 		_, _ = io.WriteString(c, http2.ClientPreface)
 		_ = f.WriteSettings()
-		_ = f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: []byte(block.String()), EndStream: true, EndHeaders: true})
+		_ = f.WriteHeaders(http2.HeadersFrameParam{
+			StreamID: 1, BlockFragment: []byte(block.String()), EndStream: true, EndHeaders: true,
+		})
 	}()
 	d := hpack.NewDecoder(4096, func(h hpack.HeaderField) {
 		if h.Name == ":status" {

@@ -29,7 +29,8 @@ type Reserve struct {
 // there are few at all, it is a quarter.
 const reservedFDs = 64
 
-var errOutOfFDs = errors.New("too many open files: the remaining file descriptors are reserved for probes, metrics and istiod")
+var errOutOfFDs = errors.New(
+	"too many open files: the remaining file descriptors are reserved for probes, metrics and istiod")
 
 // NewReserve returns the reserve of this process.
 func NewReserve(log *slog.Logger) *Reserve {
@@ -52,7 +53,8 @@ func (r *Reserve) checkSocket(c syscall.RawConn) error {
 	r.Rejected.Add(1)
 	if now := time.Now().Unix(); now-r.lastLoggedAt.Load() >= 60 {
 		r.lastLoggedAt.Store(now)
-		r.log.Error("out of file descriptors; rejecting new connections", "limit", r.fdLimit, "kept", r.fdLimit-r.maxConnFD,
+		r.log.Error("out of file descriptors; rejecting new connections", "limit", r.fdLimit, "kept",
+			r.fdLimit-r.maxConnFD,
 			"raise", "the container runtime's open file limit (LimitNOFILE, ulimit -n)")
 	}
 	return errOutOfFDs
@@ -60,7 +62,9 @@ func (r *Reserve) checkSocket(c syscall.RawConn) error {
 
 // Dialer makes connections to endpoints. It keeps them alive as Go does on Linux; a dead pod's tunnels are found out earlier, by HTTP/2 pings.
 func (r *Reserve) Dialer() *net.Dialer {
-	return &net.Dialer{KeepAlive: 15 * time.Second, Control: func(_, _ string, c syscall.RawConn) error { return r.checkSocket(c) }}
+	return &net.Dialer{
+		KeepAlive: 15 * time.Second, Control: func(_, _ string, c syscall.RawConn) error { return r.checkSocket(c) },
+	}
 }
 
 // Listener is l without the connections that are too many.

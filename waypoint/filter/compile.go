@@ -10,7 +10,8 @@ import (
 func ConfigAs[M proto.Message](config proto.Message) (M, error) {
 	c, ok := config.(M)
 	if !ok {
-		return c, fmt.Errorf("the filter configuration has type %T instead of %s", config, c.ProtoReflect().Descriptor().FullName())
+		return c, fmt.Errorf("the filter configuration has type %T instead of %s", config,
+			c.ProtoReflect().Descriptor().FullName())
 	}
 	if v, ok := config.(interface{ Validate() error }); ok {
 		return c, v.Validate()
@@ -41,7 +42,9 @@ func NewStatsCompiler[M proto.Message](compile func(stats string, name Named, c 
 		}
 		return compile("http."+prefix, Named(name), c)
 	}
-	return Compiler[HTTP]{New: func(name string, config proto.Message) (HTTP, error) { return in("", name, config) }, NewWithStats: in}
+	return Compiler[HTTP]{
+		New: func(name string, config proto.Message) (HTTP, error) { return in("", name, config) }, NewWithStats: in,
+	}
 }
 
 // WithRoutes returns k for a filter that routes configure, too. What compile makes of their message is what [Life.PerRoute] returns.

@@ -28,7 +28,8 @@ func TestCopySharedFollowsSharingMode(t *testing.T) {
 		key, want string
 	}{
 		{&outer, "none", "1"}, {&outer, "gone", "-"},
-		{&inner, "none", "-"}, {&inner, "once", "3"}, {&inner, "all", "4"}, {&inner, "gone", "-"}, {&inner, "left from before", "-"},
+		{&inner, "none", "-"}, {&inner, "once", "3"}, {&inner, "all", "4"}, {&inner, "gone", "-"},
+		{&inner, "left from before", "-"},
 		{&next, "once", "-"}, {&next, "all", "4"},
 	} {
 		got, ok := c.s.Get(c.key)
@@ -51,7 +52,9 @@ func TestRequestStateHidesConnState(t *testing.T) {
 	request.Set("hidden", "", NotShared)
 	request.Set("of the request", "5", SharedTransitive)
 	conn.CopyShared(&request, &inner)
-	for key, want := range map[string]string{"of the connection": "1", "both": "4", "hidden": "-", "of the request": "5"} {
+	for key, want := range map[string]string{
+		"of the connection": "1", "both": "4", "hidden": "-", "of the request": "5",
+	} {
 		got, ok := inner.Get(key)
 		if !ok {
 			got = "-"
@@ -79,7 +82,8 @@ func TestMetadataIsEmptyAfterReset(t *testing.T) {
 	m.Set("a", "k", structpb.NewStringValue("v"))
 	m.Merge("a", &structpb.Struct{Fields: map[string]*structpb.Value{"s": structpb.NewStructValue(&structpb.Struct{
 		Fields: map[string]*structpb.Value{"deep": structpb.NewNumberValue(1)}})}})
-	if m.Get("a", "k").GetStringValue() != "v" || m.Get("a", "s", "deep").GetNumberValue() != 1 || m.Get("a", "k", "no") != nil {
+	if m.Get("a", "k").GetStringValue() != "v" || m.Get("a", "s", "deep").GetNumberValue() != 1 ||
+		m.Get("a", "k", "no") != nil {
 		t.Errorf("%v", m.Struct("a"))
 	}
 	if m.Get("a").GetStructValue() != m.Struct("a") || m.Struct("b") != nil {

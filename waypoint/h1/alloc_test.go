@@ -13,10 +13,12 @@ import (
 )
 
 const sampleRequest = "GET /productpage?u=test HTTP/1.1\r\nHost: productpage.bookinfo.svc.cluster.local:9080\r\n" +
-	"User-Agent: curl/8.5.0\r\nAccept: */*\r\nAccept-Encoding: gzip, deflate\r\nX-Request-Id: 4f0a1b1e-6e1c-9d3f-8a51-3f1f9e1cb0c5\r\n" +
+	"User-Agent: curl/8.5.0\r\nAccept: */*\r\nAccept-Encoding: gzip, deflate\r\nX-Request-Id: " +
+	"4f0a1b1e-6e1c-9d3f-8a51-3f1f9e1cb0c5\r\n" +
 	"X-Forwarded-Proto: http\r\nCookie: session=0123456789abcdef0123456789abcdef\r\n\r\n"
 
-const sampleResponse = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 100\r\nDate: Mon, 23 Nov 2026 18:00:00 GMT\r\n" +
+const sampleResponse = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 100\r\nDate: " +
+	"Mon, 23 Nov 2026 18:00:00 GMT\r\n" +
 	"Server: gunicorn\r\n\r\n"
 
 // loop is a pair of connections on which the same exchange comes again and again.

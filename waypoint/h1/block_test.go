@@ -94,7 +94,8 @@ func TestBodyInBlocksIsUnchanged(t *testing.T) {
 				t.Fatal(err)
 			}
 			if up.blocksRead < 5 || down.blocksWritten < 5 || up.unfreedBlocks != 0 {
-				t.Errorf("%d blocks were given, %d taken, %d never freed", up.blocksRead, down.blocksWritten, up.unfreedBlocks)
+				t.Errorf("%d blocks were given, %d taken, %d never freed", up.blocksRead, down.blocksWritten,
+					up.unfreedBlocks)
 			}
 			// What went out is read back: the framing has to be right.
 			again := NewClientConn(&memConn{in: down.out}, Options{}).Stream()
@@ -148,7 +149,8 @@ func TestBlockBeyondContentLengthFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.unfreedBlocks = 1
-	if err := message.WriteBlock(s, &testBlock{make([]byte, 10_001), c}); err == nil || !c.wasReset || c.unfreedBlocks != 0 {
+	if err := message.WriteBlock(s, &testBlock{make([]byte, 10_001), c}); err == nil || !c.wasReset ||
+		c.unfreedBlocks != 0 {
 		t.Errorf("%v, reset %v, %d blocks never freed", err, c.wasReset, c.unfreedBlocks)
 	}
 }

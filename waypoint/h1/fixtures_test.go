@@ -49,7 +49,8 @@ func runFixtureFile(t *testing.T, file string) {
 			t.Errorf("%s: byte by byte it is\n%s\nat once it is\n%s", title, slow, got)
 		}
 		if apart := read(t, in, incrementalOption+with, 1); stripRejectionReasons(apart) != stripRejectionReasons(got) {
-			t.Errorf("%s: with heads that are set aside until they are whole it is\n%s\nat once it is\n%s", title, apart, got)
+			t.Errorf("%s: with heads that are set aside until they are whole it is\n%s\nat once it is\n%s",
+				title, apart, got)
 		}
 		parts[i+1] = body + "\n----\n" + got
 		if want = strings.TrimRight(want, "\n"); !*update && want != strings.TrimRight(got, "\n") {

@@ -27,7 +27,11 @@ func (f *frameRecorder) Write(p []byte) (int, error) { return len(p), f.WriteFra
 
 // A chunk leaves as one frame: its size, its data and its line end, and before the first one the head.
 func TestChunkIsWrittenAsOneFrame(t *testing.T) {
-	f := &frameRecorder{blockConn: blockConn{memConn: memConn{in: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: rand.New(rand.NewPCG(1, 1))}}
+	f := &frameRecorder{
+		blockConn: blockConn{
+			memConn: memConn{in: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: rand.New(rand.NewPCG(1, 1)),
+		},
+	}
 	s, err := newServerConn(f, Options{}).Next()
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +58,9 @@ func TestChunkIsWrittenAsOneFrame(t *testing.T) {
 		t.Fatal(err)
 	}
 	chunk := "4000\r\n" + long + "\r\n"
-	want := []string{"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n" + chunk, chunk, "5\r\nshort\r\n", "0\r\n\r\n"}
+	want := []string{
+		"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n" + chunk, chunk, "5\r\nshort\r\n", "0\r\n\r\n",
+	}
 	if !slices.Equal(f.frames, want) {
 		for i, got := range f.frames {
 			t.Errorf("frame %d has %d bytes: %.80q", i+1, len(got), got)

@@ -41,7 +41,9 @@ type headerSummary struct {
 }
 
 // read takes the fields of a whole head, b, into h, whose names it puts into lower case, and returns the head's text. size is what of the first line counts.
-func (c *headerSummary) parseHeaders(b []byte, buf *buffer, size int, h *message.Head, l *Options) (text string, err error) {
+func (c *headerSummary) parseHeaders(
+	b []byte, buf *buffer, size int, h *message.Head, l *Options,
+) (text string, err error) {
 	original := ""
 	if l.Case.Preserve { // the case of names
 		original = string(b)
@@ -116,11 +118,13 @@ func (c *headerSummary) collect(text string, lines []headerLine, f *header.Field
 func (c *headerSummary) bodyFraming(v message.Version) (kind bodyKind, length int64, err error) {
 	switch {
 	case c.codingCount > 0 && c.lengthCount > 0:
-		return 0, 0, newMalformedError(http.StatusBadRequest, detailLengthAndChunked, "both Transfer-Encoding and Content-Length are set")
+		return 0, 0, newMalformedError(http.StatusBadRequest, detailLengthAndChunked,
+			"both Transfer-Encoding and Content-Length are set")
 	case c.codingCount > 0 && v == message.HTTP10:
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailTransferEncoding, "Transfer-Encoding in HTTP/1.0")
 	case c.codingCount > 1 || c.codingCount == 1 && !strings.EqualFold(c.coding, "chunked"):
-		return 0, 0, newMalformedError(http.StatusNotImplemented, detailTransferEncoding, "unsupported Transfer-Encoding: only chunked is allowed")
+		return 0, 0, newMalformedError(http.StatusNotImplemented, detailTransferEncoding,
+			"unsupported Transfer-Encoding: only chunked is allowed")
 	case c.codingCount == 1:
 		return chunked, 0, nil
 	case c.lengthCount > 1:

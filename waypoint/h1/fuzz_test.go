@@ -111,7 +111,8 @@ func FuzzRequests(f *testing.F) {
 		var a, b strings.Builder
 		describeFields(&a, &h)
 		describeFields(&b, &again)
-		if a.String() != b.String() || h.Method != again.Method || h.Path != again.Path || h.Authority != again.Authority {
+		if a.String() != b.String() || h.Method != again.Method || h.Path != again.Path ||
+			h.Authority != again.Authority {
 			t.Fatalf("sent on as something else:\n%+v\n%+v", h, again)
 		}
 	})
@@ -231,7 +232,8 @@ func FuzzResponses(f *testing.F) {
 			}
 			got, err := io.ReadAll(resp.Body)
 			_ = resp.Body.Close()
-			if resp.StatusCode != h.Status || string(got) != body || err != nil && !strings.Contains(err.Error(), "trailer") {
+			if resp.StatusCode != h.Status || string(got) != body ||
+				err != nil && !strings.Contains(err.Error(), "trailer") {
 				t.Fatalf("%d %q, Go %d %q %v\n%q", h.Status, body, resp.StatusCode, got, err, in)
 			}
 			return

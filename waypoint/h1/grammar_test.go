@@ -10,8 +10,9 @@ import (
 
 func TestValidAuthority(t *testing.T) {
 	for want, list := range map[bool]string{
-		true:  "a a:0 a:65535 a:00080 azAZ09 -._~!$&'()*+;= 10.0.0.1:80 [::1] [::1]:1 [2001:db8::1]:65535",
-		false: ": :80 a: a:65536 a:000080 a:1:2 a:x @a a@ a/ ` { a[ [ [] [::1 [::1]: [::1]80 [::1]x80 [::1]:x [10.0.0.1] [fe80::1%eth0] [a]",
+		true: "a a:0 a:65535 a:00080 azAZ09 -._~!$&'()*+;= 10.0.0.1:80 [::1] [::1]:1 [2001:db8::1]:65535",
+		false: ": :80 a: a:65536 a:000080 a:1:2 a:x @a a@ a/ ` { a[ [ [] [::1 [::1]: [::1]80 [::1]x80 [::1]:x " +
+			"[10.0.0.1] [fe80::1%eth0] [a]",
 	} {
 		for a := range strings.FieldsSeq(list) {
 			if ValidAuthority(a) != want {
@@ -92,8 +93,9 @@ func TestParseRequestHeaders(t *testing.T) {
 func TestParseStatusLine(t *testing.T) {
 	for line, want := range map[string]int{
 		"HTTP/1.1 100\r\n": 100, "HTTP/1.0 599 \r\n": 599, "HTTP/1.1 234 a\tb\r\n": 234,
-		"HTTP/1.1 099\r\n": 0, "HTTP/1.1 600\r\n": 0, "HTTP/1.1 20\r\n": 0, "HTTP/1.1 2000\r\n": 0, "HTTP/1.1 200x\r\n": 0,
-		"HTTP/1.1 1:0\r\n": 0, "HTTP/1.1 10:\r\n": 0, "HTTP/1.1 200 \n": 0, "\n": 0, "\r\n": 0,
+		"HTTP/1.1 099\r\n": 0, "HTTP/1.1 600\r\n": 0, "HTTP/1.1 20\r\n": 0, "HTTP/1.1 2000\r\n": 0,
+		"HTTP/1.1 200x\r\n": 0,
+		"HTTP/1.1 1:0\r\n":  0, "HTTP/1.1 10:\r\n": 0, "HTTP/1.1 200 \n": 0, "\n": 0, "\r\n": 0,
 	} {
 		if got, _, err := parseStatusLine([]byte(line)); got != want || (err == nil) != (want != 0) {
 			t.Errorf("%q: %d, %v", line, got, err)
@@ -126,7 +128,9 @@ func TestChunkedCodingLimits(t *testing.T) {
 		{"no LF behind the data", "1\r\nx\rx", -1},
 		{"no CR behind the data", "1\r\nxx\n", -1},
 	} {
-		_, s, _ := startExchange(t, &memConn{in: []byte("POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n" + c.body + "0\r\n\r\n")}, Options{})
+		_, s, _ := startExchange(t, &memConn{
+			in: []byte("POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n" + c.body + "0\r\n\r\n"),
+		}, Options{})
 		n, err := io.Copy(io.Discard, newCheckedReader(s))
 		if message.AsMalformed(err) != nil {
 			n, err = -1, nil

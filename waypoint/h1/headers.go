@@ -49,7 +49,8 @@ func parseHeaderLines(b []byte, pos int, lines []headerLine, size int, l *Option
 			valueEnd--
 		}
 		if !header.ValidValue(b[value:valueEnd]) {
-			return lines, newMalformedError(http.StatusBadRequest, detailInvalidCharacters, "control character in a header value")
+			return lines,
+				newMalformedError(http.StatusBadRequest, detailInvalidCharacters, "control character in a header value")
 		}
 		if size += n + valueEnd - value; size > l.MaxHeaderBytes {
 			return lines, message.HeadersTooLarge("http1", l.MaxHeaderBytes)
@@ -100,7 +101,8 @@ func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields
 			continue
 		}
 		if nominated++; nominated >= maxConnectionOptions && !c.isResponse {
-			return newMalformedError(http.StatusBadRequest, detailConnectionHeader, "Connection header lists too many headers")
+			return newMalformedError(http.StatusBadRequest, detailConnectionHeader,
+				"Connection header lists too many headers")
 		}
 		switch {
 		case strings.EqualFold(name, "close"):
@@ -109,7 +111,8 @@ func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields
 			c.keepAlive = true
 		case strings.EqualFold(name, "upgrade"):
 			c.upgrade = true
-		case strings.EqualFold(name, "te"), strings.EqualFold(name, "connection"), strings.EqualFold(name, "transfer-encoding"):
+		case strings.EqualFold(name, "te"), strings.EqualFold(name, "connection"),
+			strings.EqualFold(name, "transfer-encoding"):
 			// Consumed in any case; of TE, "trailers" passes (RFC 9110, 10.1.4; Envoy). Naming Transfer-Encoding
 			// is superfluous, but some backends do it.
 		default:
@@ -117,7 +120,8 @@ func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields
 				if c.isResponse {
 					continue
 				}
-				return newMalformedError(http.StatusBadRequest, detailConnectionHeader, "Connection header must not list "+name)
+				return newMalformedError(http.StatusBadRequest, detailConnectionHeader,
+					"Connection header must not list "+name)
 			}
 			f.DelName(name)
 		}

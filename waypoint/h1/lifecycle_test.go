@@ -108,9 +108,10 @@ func TestInvalidRequestLineIsRejectedEarly(t *testing.T) {
 
 func TestPrefixIsReadFirst(t *testing.T) {
 	local, peer := newTCPPair(t)
-	ended := startServer(local, Options{Prefix: []byte("GET /sniffed HT")}, func(s message.Stream, h *message.Head, _ bool) {
-		_ = s.WriteHead(&message.Head{Status: 200, Fields: parseFields("path: " + h.Path)}, true)
-	})
+	ended := startServer(local, Options{Prefix: []byte("GET /sniffed HT")},
+		func(s message.Stream, h *message.Head, _ bool) {
+			_ = s.WriteHead(&message.Head{Status: 200, Fields: parseFields("path: " + h.Path)}, true)
+		})
 	_, _ = io.WriteString(peer, "TP/1.1\r\nHost: a\r\n\r\n")
 	if resp := readResponseFrom(t, bufio.NewReader(peer), "GET"); resp.Header.Get("path") != "/sniffed" {
 		t.Error(resp)
@@ -267,7 +268,8 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	_, _ = io.WriteString(client, "GET /ws HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nearly ")
+	_, _ = io.WriteString(client,
+		"GET /ws HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nearly ")
 	br := bufio.NewReader(backend)
 	req, err := http.ReadRequest(br)
 	if err != nil || req.Header.Get("Upgrade") != "websocket" {
@@ -276,7 +278,8 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 	if br.Buffered() > 0 {
 		t.Error("early bytes reached a backend that had not agreed")
 	}
-	_, _ = io.WriteString(backend, "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nwelcome")
+	_, _ = io.WriteString(backend,
+		"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nwelcome")
 	_, _ = io.WriteString(client, "bird")
 	_ = client.CloseWrite()
 	if got, err := io.ReadAll(br); string(got) != "early bird" || err != nil {

@@ -50,13 +50,31 @@ func TestRequestHeaderLimits(t *testing.T) {
 		{name: "60 KiB", in: req("/", lines(60, 1024-5-1)+"y: "+strings.Repeat("v", 60-1-5-1)+"\r\n")},
 		{name: "60 KiB and a byte", in: req("/", lines(60, 1024-5-1)+"y: "+strings.Repeat("v", 60-1-5)+"\r\n"),
 			status: 431, details: "http1.headers_too_large"},
-		{name: "one field of 61 KiB", in: req("/", "x: "+strings.Repeat("v", 61<<10)+"\r\n"), status: 431, details: "http1.headers_too_large"},
+		{
+			name: "one field of 61 KiB", in: req("/", "x: "+strings.Repeat("v", 61<<10)+"\r\n"), status: 431,
+			details: "http1.headers_too_large",
+		},
 		{name: "a target of 59 KiB", in: req("/"+strings.Repeat("p", 59<<10), "")},
-		{name: "a target of 61 KiB", in: req("/"+strings.Repeat("p", 61<<10), ""), status: 431, details: "http1.headers_too_large"},
-		{name: "a head that never ends", in: "GET / HTTP/1.1\r\nx: " + strings.Repeat("v", 1<<20), status: 431, details: "http1.headers_too_large"},
-		{name: "space that never ends", in: req("/", "x:"+strings.Repeat(" ", 1<<20)+"\r\n"), status: 431, details: "http1.headers_too_large"},
-		{name: "own limits", in: req("/", lines(3, 1)), o: Options{MaxHeaderCount: 3}, status: 431, details: "http1.too_many_headers"},
-		{name: "own size", in: req("/", lines(3, 100)), o: Options{MaxHeaderBytes: 200}, status: 431, details: "http1.headers_too_large"},
+		{
+			name: "a target of 61 KiB", in: req("/"+strings.Repeat("p", 61<<10), ""), status: 431,
+			details: "http1.headers_too_large",
+		},
+		{
+			name: "a head that never ends", in: "GET / HTTP/1.1\r\nx: " + strings.Repeat("v", 1<<20), status: 431,
+			details: "http1.headers_too_large",
+		},
+		{
+			name: "space that never ends", in: req("/", "x:"+strings.Repeat(" ", 1<<20)+"\r\n"), status: 431,
+			details: "http1.headers_too_large",
+		},
+		{
+			name: "own limits", in: req("/", lines(3, 1)), o: Options{MaxHeaderCount: 3}, status: 431,
+			details: "http1.too_many_headers",
+		},
+		{
+			name: "own size", in: req("/", lines(3, 100)), o: Options{MaxHeaderBytes: 200}, status: 431,
+			details: "http1.headers_too_large",
+		},
 	} {
 		err := readRequestHeaders(t, c.in, c.o)
 		checkStatus(t, c.name, err, c.status, c.details)
@@ -72,13 +90,26 @@ func TestChunkAndTrailerLimits(t *testing.T) {
 		details string
 	}{
 		{name: "an extension of 1000 bytes", body: "1;" + strings.Repeat("e", 1000) + "\r\nx\r\n0\r\n\r\n"},
-		{name: "an extension of 2000 bytes", body: "1;" + strings.Repeat("e", 2000) + "\r\nx\r\n0\r\n\r\n", status: 400, details: detailCodec},
+		{
+			name: "an extension of 2000 bytes", body: "1;" + strings.Repeat("e", 2000) + "\r\nx\r\n0\r\n\r\n",
+			status: 400, details: detailCodec,
+		},
 		{name: "many chunks of one byte", body: strings.Repeat("1\r\nx\r\n", 5000) + "0\r\n\r\n"},
-		{name: "many chunks of one byte with extensions", body: strings.Repeat("1;"+strings.Repeat("e", 500)+"\r\nx\r\n", 5000) + "0\r\n\r\n",
+		{name: "many chunks of one byte with extensions",
+			body:   strings.Repeat("1;"+strings.Repeat("e", 500)+"\r\nx\r\n", 5000) + "0\r\n\r\n",
 			status: 400, details: detailCodec},
-		{name: "101 trailers", body: "0\r\n" + strings.Repeat("x: y\r\n", 101) + "\r\n", status: 431, details: "http1.too_many_headers"},
-		{name: "trailers of 61 KiB", body: "0\r\nx: " + strings.Repeat("v", 61<<10) + "\r\n\r\n", status: 431, details: "http1.headers_too_large"},
-		{name: "trailers that never end", body: "0\r\nx: " + strings.Repeat("v", 1<<20), status: 431, details: "http1.headers_too_large"},
+		{
+			name: "101 trailers", body: "0\r\n" + strings.Repeat("x: y\r\n", 101) + "\r\n", status: 431,
+			details: "http1.too_many_headers",
+		},
+		{
+			name: "trailers of 61 KiB", body: "0\r\nx: " + strings.Repeat("v", 61<<10) + "\r\n\r\n", status: 431,
+			details: "http1.headers_too_large",
+		},
+		{
+			name: "trailers that never end", body: "0\r\nx: " + strings.Repeat("v", 1<<20), status: 431,
+			details: "http1.headers_too_large",
+		},
 	} {
 		for _, step := range []int{0, 1000} {
 			wire := &memConn{in: []byte(post + c.body), maxRead: step}
@@ -107,7 +138,9 @@ func TestLargeHeadersUseBudget(t *testing.T) {
 	const size = 60 << 10
 	long := "GET / HTTP/1.1\r\nHost: a\r\nx: " + strings.Repeat("v", 50<<10) + "\r\n\r\n"
 	r := &fakeBudget{available: size}
-	sc := newServerConn(&memConn{in: []byte(long + long + "GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxRead: 1000}, Options{Budget: r})
+	sc := newServerConn(&memConn{
+		in: []byte(long + long + "GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxRead: 1000,
+	}, Options{Budget: r})
 	for i := range 3 {
 		s, err := sc.Next()
 		if err == nil {

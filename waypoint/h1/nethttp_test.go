@@ -123,7 +123,8 @@ func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 				return
 			}
 			up := NewClientConn(&tcpConn{TCPConn: b.(*net.TCPConn)}, o)
-			ended := startServer(&tcpConn{TCPConn: c.(*net.TCPConn)}, o, func(s message.Stream, h *message.Head, end bool) { proxyRequest(t, s, h, end, up) })
+			ended := startServer(&tcpConn{TCPConn: c.(*net.TCPConn)}, o,
+				func(s message.Stream, h *message.Head, end bool) { proxyRequest(t, s, h, end, up) })
 			conns.Go(func() {
 				if err := <-ended; err != io.EOF {
 					t.Errorf("a connection ended before its client left: %v", err)
@@ -188,7 +189,9 @@ func TestBodiesAreStreamed(t *testing.T) {
 	clientSide, client := newTCPPair(t)
 	backendSide, backend := newTCPPair(t)
 	up := NewClientConn(backendSide, Options{})
-	startServer(clientSide, Options{}, func(s message.Stream, h *message.Head, end bool) { proxyRequest(t, s, h, end, up) })
+	startServer(clientSide, Options{}, func(s message.Stream, h *message.Head, end bool) {
+		proxyRequest(t, s, h, end, up)
+	})
 	_, _ = io.WriteString(client, "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n0\r\n")
 	expect := func(c net.Conn, want string) {
 		t.Helper()

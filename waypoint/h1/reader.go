@@ -63,7 +63,8 @@ func (r *reader) fill() error {
 	b := r.buffer()
 	if more := b.growthNeeded(); more > 0 && r.opts.Budget != nil {
 		if !r.opts.Budget.Hold(more) {
-			return newMalformedError(http.StatusServiceUnavailable, detailOverload, "not enough memory for large headers")
+			return newMalformedError(http.StatusServiceUnavailable, detailOverload,
+				"not enough memory for large headers")
 		}
 		r.reservedBytes += more
 	}
@@ -135,7 +136,8 @@ func (r *reader) skip(n int) {
 
 // begin sets the body up that follows a head.
 func (r *reader) beginBody(fr *framing) (end bool) {
-	r.kind, r.remaining, r.decoder, r.trailerScanPos, r.err = fr.kind, fr.length, chunkDecoder{isResponse: fr.isResponse}, 0, nil
+	r.kind, r.remaining, r.decoder, r.trailerScanPos, r.err = fr.kind, fr.length,
+		chunkDecoder{isResponse: fr.isResponse}, 0, nil
 	r.bodyStarted.Store(false)
 	r.done.Store(false)
 	r.failed.Store(false)

@@ -78,7 +78,8 @@ func parseRequestLine(b []byte, acceptHTTP10 bool) (method string, target [2]int
 	target = [2]int{sp + 1, sp + 1 + len(path)}
 	switch {
 	case !isVisibleASCII(path):
-		return method, target, 0, newMalformedError(http.StatusBadRequest, detailInvalidURL, "invalid character in the request target")
+		return method, target, 0,
+			newMalformedError(http.StatusBadRequest, detailInvalidURL, "invalid character in the request target")
 	case !versioned:
 		return method, target, 0, newMalformedError(http.StatusUpgradeRequired, detailLowVersion, "HTTP/0.9")
 	case string(version) == "HTTP/1.1":
@@ -87,8 +88,10 @@ func parseRequestLine(b []byte, acceptHTTP10 bool) (method string, target [2]int
 		return method, target, message.HTTP10, nil
 	case string(version) == "HTTP/1.0":
 		return method, target, 0, newMalformedError(http.StatusUpgradeRequired, detailLowVersion, "HTTP/1.0")
-	case len(version) == len("HTTP/1.1") && string(version[:5]) == "HTTP/" && isDigit(version[5]) && version[6] == '.' && isDigit(version[7]):
-		return method, target, 0, newMalformedError(http.StatusUpgradeRequired, detailLowVersion, "unsupported HTTP version: HTTP/1.1 is required")
+	case len(version) == len("HTTP/1.1") && string(version[:5]) == "HTTP/" && isDigit(version[5]) &&
+		version[6] == '.' && isDigit(version[7]):
+		return method, target, 0, newMalformedError(http.StatusUpgradeRequired, detailLowVersion,
+			"unsupported HTTP version: HTTP/1.1 is required")
 	default:
 		return method, target, 0, badRequest("request line does not end with an HTTP version")
 	}
@@ -133,13 +136,15 @@ func parseTarget(t string, h *message.Head) error {
 	scheme, rest, ok := strings.Cut(t, "://")
 	switch {
 	case !ok:
-		return newMalformedError(http.StatusBadRequest, detailInvalidURL, "the request target is neither a path nor an absolute URI")
+		return newMalformedError(http.StatusBadRequest, detailInvalidURL,
+			"the request target is neither a path nor an absolute URI")
 	case strings.EqualFold(scheme, "http"):
 		h.Scheme = "http"
 	case strings.EqualFold(scheme, "https"):
 		h.Scheme = "https"
 	default:
-		return newMalformedError(http.StatusBadRequest, detailInvalidScheme, "the request URI's scheme is neither http nor https")
+		return newMalformedError(http.StatusBadRequest, detailInvalidScheme,
+			"the request URI's scheme is neither http nor https")
 	}
 	end := strings.IndexAny(rest, "/?#")
 	if end < 0 {
@@ -147,12 +152,14 @@ func parseTarget(t string, h *message.Head) error {
 	}
 	h.Authority, h.Path = rest[:end], rest[end:]
 	if !ValidAuthority(h.Authority) {
-		return newMalformedError(http.StatusBadRequest, detailInvalidAuthority, "the request URI's authority is not host[:port]")
+		return newMalformedError(http.StatusBadRequest, detailInvalidAuthority,
+			"the request URI's authority is not host[:port]")
 	}
 	if h.Path == "" {
 		h.Path = "/"
 	} else if h.Path[0] != '/' { // Envoy finds no route for a query without a path, others take the path for "/"
-		return newMalformedError(http.StatusBadRequest, detailInvalidURL, "request target has a query or fragment but no path")
+		return newMalformedError(http.StatusBadRequest, detailInvalidURL,
+			"request target has a query or fragment but no path")
 	}
 	return nil
 }
@@ -169,7 +176,8 @@ func (c *headerSummary) applyHost(h *message.Head) error {
 	case c.host == "" && h.Authority != "":
 		return nil
 	case !ValidAuthority(c.host):
-		return newMalformedError(http.StatusBadRequest, detailInvalidAuthority, "Host header is not a valid host[:port]")
+		return newMalformedError(http.StatusBadRequest, detailInvalidAuthority,
+			"Host header is not a valid host[:port]")
 	}
 	h.Authority = cmp.Or(h.Authority, c.host)
 	return nil

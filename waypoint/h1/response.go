@@ -67,7 +67,8 @@ func parseStatusLine(b []byte) (status int, v message.Version, err error) {
 		return 0, 0, badRequest("the status is not between 100 and 599")
 	}
 	if !header.ValidValue(t[3:]) {
-		return 0, 0, newMalformedError(http.StatusBadRequest, detailInvalidCharacters, "control character in the reason phrase")
+		return 0, 0, newMalformedError(http.StatusBadRequest, detailInvalidCharacters,
+			"control character in the reason phrase")
 	}
 	return status, v, nil
 }
@@ -88,17 +89,20 @@ func (c *headerSummary) frameResponse(h *message.Head, fr *framing, q requestInf
 		fr.kind, fr.length, fr.keepAlive = rawBytes, 0, false
 	case q.isCONNECT && s >= 200 && s < 300:
 		if fr.kind == chunked {
-			return newMalformedError(http.StatusBadRequest, detailTransferEncoding, "Transfer-Encoding is not allowed in a response to CONNECT")
+			return newMalformedError(http.StatusBadRequest, detailTransferEncoding,
+				"Transfer-Encoding is not allowed in a response to CONNECT")
 		}
 		h.Fields.Del(header.ContentLength) // without meaning here (RFC 9110, 9.3.6)
 		fr.kind, fr.length, fr.keepAlive = rawBytes, 0, false
 	case s < 200 || s == 204:
 		// Envoy's strict_1xx_and_204_response_headers: a zero length is harmless, anything else is another message's body.
 		if fr.kind == chunked {
-			return newMalformedError(http.StatusBadRequest, detailTENotAllowed, "Transfer-Encoding is not allowed in a 1xx or 204 response")
+			return newMalformedError(http.StatusBadRequest, detailTENotAllowed,
+				"Transfer-Encoding is not allowed in a 1xx or 204 response")
 		}
 		if fr.length > 0 {
-			return newMalformedError(http.StatusBadRequest, detailLengthNotAllowed, "Content-Length is not allowed in a 1xx or 204 response")
+			return newMalformedError(http.StatusBadRequest, detailLengthNotAllowed,
+				"Content-Length is not allowed in a 1xx or 204 response")
 		}
 		h.Fields.Del(header.ContentLength)
 		fr.kind, fr.length = noBody, 0

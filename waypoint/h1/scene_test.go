@@ -215,11 +215,14 @@ func (sc *scene) takeOutput() []string {
 	if taken := int(sc.budgetSize - sc.budget.available); taken != 0 {
 		held = append(held, "room")
 		// How much depends on the buffer that the pool has given.
-		if b := sc.commonStream.in.buf; b != nil && cap(b.data) > maxPooledBufferSize && cap(b.data)-taken != bufferSize && cap(b.data)-taken != maxPooledBufferSize {
+		if b := sc.commonStream.in.buf; b != nil && cap(b.data) > maxPooledBufferSize &&
+			cap(b.data)-taken != bufferSize && cap(b.data)-taken != maxPooledBufferSize {
 			sc.t.Errorf("a buffer of %d bytes takes %d of the room", cap(b.data), taken)
 		}
 	}
-	for item, b := range map[string]*buffer{"read buffer": sc.commonStream.in.buf, "write buffer": sc.commonStream.out.buf} {
+	for item, b := range map[string]*buffer{
+		"read buffer": sc.commonStream.in.buf, "write buffer": sc.commonStream.out.buf,
+	} {
 		if b != nil {
 			held = append(held, item)
 		}
@@ -239,11 +242,13 @@ func (sc *scene) finish() {
 	if sc.server != nil {
 		sc.server.Close()
 		if sc.takeOutput(); sc.lastMemoryLine != "nothing" || sc.conn.onReset != nil {
-			sc.t.Errorf("after Close: %s; the connection still tells of resets: %v", sc.lastMemoryLine, sc.conn.onReset != nil)
+			sc.t.Errorf("after Close: %s; the connection still tells of resets: %v", sc.lastMemoryLine,
+				sc.conn.onReset != nil)
 		}
 		return
 	}
 	if sc.client.EndExchange(); sc.budget.available != sc.budgetSize || sc.unfreedBlocks != 0 {
-		sc.t.Errorf("at the end %d bytes of the room are held, and %d blocks", sc.budgetSize-sc.budget.available, sc.unfreedBlocks)
+		sc.t.Errorf("at the end %d bytes of the room are held, and %d blocks", sc.budgetSize-sc.budget.available,
+			sc.unfreedBlocks)
 	}
 }

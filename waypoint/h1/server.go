@@ -54,7 +54,8 @@ func (c *ServerConn) CloseAfter() { c.closeAfter.Store(true) }
 func (c *ServerConn) Next() (message.Stream, error) {
 	s := &c.current
 	s.begin()
-	s.clientAborted, s.closeAfterResponse, s.overloaded, s.wantsUpgrade, s.method, s.reqFraming = false, false, false, false, "", framing{}
+	s.clientAborted, s.closeAfterResponse, s.overloaded, s.wantsUpgrade, s.method, s.reqFraming = false, false, false,
+		false, "", framing{}
 	s.awaitingContinue.Store(false)
 	c.restorePartialHeaders()
 	if s.in.buf == nil {

@@ -77,7 +77,8 @@ func (w *headerBuilder) endLine() {
 // ok is the last guard against injection, wherever a name or value came from: as many CR and LF as lines, no NUL, and names
 // that are names.
 func (w *headerBuilder) isValid() bool {
-	return !w.invalid && bytes.Count(w.b, lf) == w.lineCount && bytes.Count(w.b, cr) == w.lineCount && bytes.IndexByte(w.b, 0) < 0
+	return !w.invalid && bytes.Count(w.b, lf) == w.lineCount && bytes.Count(w.b, cr) == w.lineCount &&
+		bytes.IndexByte(w.b, 0) < 0
 }
 
 var cr, lf, crlf = []byte("\r"), []byte("\n"), []byte("\r\n")

@@ -47,7 +47,8 @@ func TestResponseWireFormat(t *testing.T) {
 		keep          bool
 	}{
 		{name: "head and small body leave in one write", request: get,
-			head: message.Head{Status: 200, Fields: parseFields("content-length: 5", "server: x")}, body: []string{"hello"},
+			head: message.Head{Status: 200, Fields: parseFields("content-length: 5", "server: x")},
+			body: []string{"hello"},
 			want: "HTTP/1.1 200 OK\r\nserver: x\r\ncontent-length: 5\r\n\r\nhello", writes: 1, keep: true},
 		{name: "chunked", request: get, head: message.Head{Status: 200}, body: []string{"hello", "", ", you"},
 			want:   "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n5\r\nhello\r\n5\r\n, you\r\n0\r\n\r\n",
@@ -59,10 +60,12 @@ func TestResponseWireFormat(t *testing.T) {
 			want:    "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n", writes: 2, keep: true},
 		{name: "no body", request: get, head: message.Head{Status: 404}, end: true,
 			want: "HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n", writes: 1, keep: true},
-		{name: "204 has no length", request: get, head: message.Head{Status: 204, Fields: parseFields("content-length: 0")}, end: true,
+		{name: "204 has no length", request: get,
+			head: message.Head{Status: 204, Fields: parseFields("content-length: 0")}, end: true,
 			want: "HTTP/1.1 204 No Content\r\n\r\n", writes: 1, keep: true},
-		{name: "304 says what a 200 would", request: get, head: message.Head{Status: 304, Fields: parseFields("content-length: 9")},
-			end: true, want: "HTTP/1.1 304 Not Modified\r\ncontent-length: 9\r\n\r\n", writes: 1, keep: true},
+		{name: "304 says what a 200 would", request: get,
+			head: message.Head{Status: 304, Fields: parseFields("content-length: 9")},
+			end:  true, want: "HTTP/1.1 304 Not Modified\r\ncontent-length: 9\r\n\r\n", writes: 1, keep: true},
 		{name: "HEAD: the body of a local reply is dropped", request: "HEAD / HTTP/1.1\r\nHost: a\r\n\r\n",
 			head: message.Head{Status: 403, Fields: parseFields("content-length: 4")}, body: []string{"nope"},
 			want: "HTTP/1.1 403 Forbidden\r\ncontent-length: 4\r\n\r\n", writes: 1, keep: true},
@@ -71,7 +74,8 @@ func TestResponseWireFormat(t *testing.T) {
 		{name: "the client said close", request: "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n",
 			head: message.Head{Status: 200}, end: true,
 			want: "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n", writes: 1},
-		{name: "HTTP/1.0 ends with the connection", request: "GET / HTTP/1.0\r\nHost: a\r\n\r\n", o: Options{AcceptHTTP10: true},
+		{name: "HTTP/1.0 ends with the connection", request: "GET / HTTP/1.0\r\nHost: a\r\n\r\n",
+			o:    Options{AcceptHTTP10: true},
 			head: message.Head{Status: 200}, body: []string{"a", "b"}, trailer: parseFields("x: y"),
 			want: "HTTP/1.0 200 OK\r\nconnection: close\r\n\r\nab", writes: 2},
 		{name: "hop-by-hop fields are not taken from a head", request: get,
@@ -120,11 +124,15 @@ func TestRequestWireFormat(t *testing.T) {
 		body string
 		want string
 	}{
-		{name: "GET", end: true, head: message.Head{Method: "GET", Path: "/x", Authority: "a:1", Fields: parseFields("x: 1", "te: trailers")},
+		{name: "GET", end: true, head: message.Head{
+			Method: "GET", Path: "/x", Authority: "a:1", Fields: parseFields("x: 1", "te: trailers"),
+		},
 			want: "GET /x HTTP/1.1\r\nhost: a:1\r\nx: 1\r\nte: trailers\r\n\r\n"},
 		{name: "POST without a body says so", end: true, head: message.Head{Method: "POST", Path: "/", Authority: "a"},
 			want: "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n"},
-		{name: "with a length", head: message.Head{Method: "PUT", Path: "/", Authority: "a", Fields: parseFields("content-length: 2")},
+		{name: "with a length", head: message.Head{
+			Method: "PUT", Path: "/", Authority: "a", Fields: parseFields("content-length: 2"),
+		},
 			body: "hi", want: "PUT / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\nhi"},
 		{name: "without", head: message.Head{Method: "GET", Path: "/", Authority: "a"}, body: "hi",
 			want: "GET / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n"},
@@ -137,7 +145,8 @@ func TestRequestWireFormat(t *testing.T) {
 		{name: "a head that asks for a 100 does not wait", head: message.Head{Method: "PUT", Path: "/", Authority: "a",
 			Fields: parseFields("expect: 100-continue", "content-length: 2")},
 			want: "PUT / HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 2\r\n\r\n"},
-		{name: "extended CONNECT", head: message.Head{Method: "CONNECT", Path: "/", Authority: "a", Upgrade: "websocket"},
+		{name: "extended CONNECT",
+			head: message.Head{Method: "CONNECT", Path: "/", Authority: "a", Upgrade: "websocket"},
 			want: "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -164,12 +173,16 @@ func TestRequestWireFormat(t *testing.T) {
 // Nothing that a filter, an HTTP/2 peer or the config puts into a head breaks out of its place.
 func TestHeaderInjectionIsRejected(t *testing.T) {
 	for name, h := range map[string]message.Head{
-		"CRLF in a value":       {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("x: a\r\nhost: b")},
-		"LF in a value":         {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("x: a\nb: c")},
-		"CR in a value":         {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("x: a\rb")},
-		"NUL in a value":        {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("x: a\x00b")},
-		"space in a name":       {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("transfer-encoding : chunked")},
-		"upper case in a name":  {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("Transfer-Encoding: chunked")},
+		"CRLF in a value": {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("x: a\r\nhost: b")},
+		"LF in a value":   {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("x: a\nb: c")},
+		"CR in a value":   {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("x: a\rb")},
+		"NUL in a value":  {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("x: a\x00b")},
+		"space in a name": {
+			Method: "GET", Path: "/", Authority: "a", Fields: parseFields("transfer-encoding : chunked"),
+		},
+		"upper case in a name": {
+			Method: "GET", Path: "/", Authority: "a", Fields: parseFields("Transfer-Encoding: chunked"),
+		},
 		"empty name":            {Method: "GET", Path: "/", Authority: "a", Fields: parseFields(": x")},
 		"space in the path":     {Method: "GET", Path: "/ HTTP/1.1", Authority: "a"},
 		"CRLF in the path":      {Method: "GET", Path: "/\r\nx: y", Authority: "a"},
@@ -178,8 +191,10 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 		"no authority":          {Method: "GET", Path: "/"},
 		"space in the method":   {Method: "GET /admin HTTP/1.1\r\nx:", Path: "/", Authority: "a"},
 		"CRLF in the upgrade":   {Method: "GET", Path: "/", Authority: "a", Upgrade: "x\r\ny: z"},
-		"two lengths":           {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("content-length: 1", "content-length: 2")},
-		"length with a sign":    {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("content-length: +1")},
+		"two lengths": {
+			Method: "GET", Path: "/", Authority: "a", Fields: parseFields("content-length: 1", "content-length: 2"),
+		},
+		"length with a sign": {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("content-length: +1")},
 	} {
 		wire := &memConn{}
 		s := NewClientConn(wire, Options{}).Stream()
@@ -192,7 +207,8 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 		h.Status = 200
 		wire = &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
 		_, server, _ := startExchange(t, wire, Options{})
-		if err := server.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) || wire.wasReset || len(wire.out) > 0 {
+		if err := server.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) || wire.wasReset ||
+			len(wire.out) > 0 {
 			t.Errorf("%s as a response: %v, reset %v, sent %q", name, err, wire.wasReset, wire.out)
 		}
 		if err := server.WriteHead(&message.Head{Status: 502}, true); err != nil || len(wire.out) == 0 {
@@ -231,7 +247,8 @@ func TestContentLengthIsEnforced(t *testing.T) {
 	}
 	wire = &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
 	_, s, _ = startExchange(t, wire, Options{})
-	if err := s.WriteHead(&message.Head{Status: 200, Fields: parseFields("content-length: 5")}, true); !errors.Is(err, errBodyTooShort) {
+	if err := s.WriteHead(&message.Head{Status: 200, Fields: parseFields("content-length: 5")},
+		true); !errors.Is(err, errBodyTooShort) {
 		t.Error("end with a length:", err)
 	}
 }
@@ -263,7 +280,8 @@ func TestInformationalResponses(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := string(wire.out); got != "HTTP/1.1 100 Continue\r\nlink: x\r\n\r\nHTTP/1.1 103 Early Hints\r\nlink: x\r\n\r\n" {
+	if got := string(wire.out); got !=
+		"HTTP/1.1 100 Continue\r\nlink: x\r\n\r\nHTTP/1.1 103 Early Hints\r\nlink: x\r\n\r\n" {
 		t.Errorf("%q", got) // both have left at once
 	}
 	if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {

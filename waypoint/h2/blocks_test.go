@@ -94,7 +94,8 @@ func TestGatherBuffersHeadroomBoundary(t *testing.T) {
 		first, second := newChunk(largeChunkSize), newChunk(largeChunkSize)
 		first.w, second.w = len(first.buf), len(second.buf)
 		var got []int
-		for _, p := range gatherBuffers(nil, make([]byte, c.beyond+c.between+c.trailing), []queuedBlock{{c.beyond, first}, {c.beyond + c.between, second}}) {
+		for _, p := range gatherBuffers(nil, make([]byte, c.beyond+c.between+c.trailing),
+			[]queuedBlock{{c.beyond, first}, {c.beyond + c.between, second}}) {
 			got = append(got, len(p))
 		}
 		if !slices.Equal(got, c.want) {
@@ -109,7 +110,9 @@ func TestOutputBufferGrowsBySizeClass(t *testing.T) {
 	o.init(nil)
 	_, _ = o.Write([]byte("x"))
 	largest := outputSizes[len(outputSizes)-1]
-	for _, c := range []struct{ more, size int }{{4*kib - 1, 4 * kib}, {4 * kib, 16 * kib}, {largest, 16 * kib}, {largest - 1, largest}} {
+	for _, c := range []struct{ more, size int }{
+		{4*kib - 1, 4 * kib}, {4 * kib, 16 * kib}, {largest, 16 * kib}, {largest - 1, largest},
+	} {
 		if o.reserve(c.more); cap(o.buf.b) != c.size || string(o.buf.b) != "x" {
 			t.Errorf("room for %d more: %q in %d bytes, want %d", c.more, o.buf.b, cap(o.buf.b), c.size)
 		}
@@ -124,8 +127,10 @@ func TestOutputDropsWrittenBlocks(t *testing.T) {
 	c := newChunk(largeChunkSize)
 	c.w += minBlockSize
 	blocks := []queuedBlock{{1, c}}
-	if n, err := o.writeBatch(w, []byte("x"), blocks); n != minBlockSize+1 || err != nil || blocks[0].chunk != nil || o.writeSlices[0] != nil {
-		t.Errorf("%d bytes, %v; kept: the block %v, its bytes %v", n, err, blocks[0].chunk != nil, o.writeSlices[0] != nil)
+	if n, err := o.writeBatch(w, []byte("x"), blocks); n != minBlockSize+1 || err != nil || blocks[0].chunk != nil ||
+		o.writeSlices[0] != nil {
+		t.Errorf("%d bytes, %v; kept: the block %v, its bytes %v", n, err, blocks[0].chunk != nil,
+			o.writeSlices[0] != nil)
 	}
 }
 

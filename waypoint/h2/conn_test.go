@@ -63,7 +63,9 @@ func connectHead() *message.Head { return &message.Head{Method: "CONNECT", Autho
 func TestKeepaliveTimeoutClosesConnection(t *testing.T) {
 	done := make(chan error, 1)
 	addr := listenTLS(t, func(nc net.Conn) {
-		done <- NewServer(nc, Options{KeepaliveInterval: 5 * time.Millisecond, KeepaliveTimeout: 20 * time.Millisecond}, echoHandler).Serve()
+		done <- NewServer(nc, Options{
+			KeepaliveInterval: 5 * time.Millisecond, KeepaliveTimeout: 20 * time.Millisecond,
+		}, echoHandler).Serve()
 	})
 	dialRawClient(t, addr)
 	var ce *ConnError
@@ -149,7 +151,8 @@ func writeGet(t testing.TB, fr *http2.Framer, id uint32) {
 	t.Helper()
 	// Indexed :method GET, :scheme http, :path / and a literal :authority without indexing.
 	block := []byte{0x82, 0x86, 0x84, 0x01, 0x01, 'a'}
-	if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: block, EndHeaders: true, EndStream: true}); err != nil {
+	if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: block, EndHeaders: true,
+		EndStream: true}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -364,7 +367,9 @@ func TestBlockedHeadersFailOnConnectionLoss(t *testing.T) {
 
 func TestLargeMaxFrameSizeAppliesOnlyToData(t *testing.T) {
 	done := make(chan error, 1)
-	addr := listenTLS(t, func(nc net.Conn) { done <- NewServer(nc, Options{MaxFrameSize: 1 << 20}, echoHandler).Serve() })
+	addr := listenTLS(t, func(nc net.Conn) {
+		done <- NewServer(nc, Options{MaxFrameSize: 1 << 20}, echoHandler).Serve()
+	})
 	fr, nc := dialRawClient(t, addr)
 	block := []byte{0x83, 0x86, 0x84, 0x01, 0x01, 'a'} // POST / on a
 	_ = fr.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: block, EndHeaders: true})
@@ -382,13 +387,14 @@ func TestLargeMaxFrameSizeAppliesOnlyToData(t *testing.T) {
 // Whoever learns that a stream has ended may open the next one: neither side counts it any more.
 func TestStreamSlotIsReusableImmediately(t *testing.T) {
 	const slots = 4
-	server, client := newConnPair(t, Options{MaxConcurrentStreams: slots}, Options{PeerMaxStreams: slots}, func(s *Stream) {
-		var h message.Head
-		_, _ = s.ReadHead(&h)
-		_ = s.WriteHead(okResponse(), false)
-		_, _ = s.Write([]byte("x"))
-		_ = s.CloseWrite(nil)
-	})
+	server, client := newConnPair(t, Options{MaxConcurrentStreams: slots}, Options{PeerMaxStreams: slots},
+		func(s *Stream) {
+			var h message.Head
+			_, _ = s.ReadHead(&h)
+			_ = s.WriteHead(okResponse(), false)
+			_, _ = s.Write([]byte("x"))
+			_ = s.CloseWrite(nil)
+		})
 	var all sync.WaitGroup
 	for range slots {
 		all.Go(func() {
@@ -488,7 +494,8 @@ func TestConnectionInsideATunnel(t *testing.T) {
 	_, want := readChecksum(t, &patternReader{n: 1 << 20})
 	streams := make([]*Stream, 20)
 	for i := range streams { // before any has a body: a connection whose output is full opens none
-		streams[i] = openStream(t, inner, &message.Head{Method: "POST", Scheme: "http", Authority: "a", Path: "/"}, false)
+		streams[i] = openStream(t, inner,
+			&message.Head{Method: "POST", Scheme: "http", Authority: "a", Path: "/"}, false)
 	}
 	for _, s := range streams {
 		all.Go(func() {
@@ -509,5 +516,7 @@ func TestConnectionInsideATunnel(t *testing.T) {
 	if err := waitDone(t, inner); err != nil {
 		t.Error(err)
 	}
-	testutil.WaitFor(t, "the tunnel has ended", func() bool { return outerClient.ActiveStreams()+outerServer.ActiveStreams() == 0 })
+	testutil.WaitFor(t, "the tunnel has ended", func() bool {
+		return outerClient.ActiveStreams()+outerServer.ActiveStreams() == 0
+	})
 }

@@ -44,7 +44,9 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 			return err
 		}
 	}
-	if !c.out.queueControlLocked(c.opts.Limits.MaxQueuedControls, func(b []byte) []byte { return appendFrameHeader(b, 0, frameSettings, flagAck, 0) }) {
+	if !c.out.queueControlLocked(c.opts.Limits.MaxQueuedControls, func(b []byte) []byte {
+		return appendFrameHeader(b, 0, frameSettings, flagAck, 0)
+	}) {
 		return errControlFlood
 	}
 	return nil
@@ -114,7 +116,9 @@ func (c *Conn) onPing(h frameHeader, p []byte) error {
 	if err := c.chargeControlFrames(1, "PING"); err != nil {
 		return err
 	}
-	if !c.out.queueControl(c.opts.Limits.MaxQueuedControls, func(b []byte) []byte { return appendPing(b, true, data) }) {
+	if !c.out.queueControl(c.opts.Limits.MaxQueuedControls, func(b []byte) []byte {
+		return appendPing(b, true, data)
+	}) {
 		return errControlFlood
 	}
 	return nil

@@ -283,7 +283,8 @@ func validAuthority(s string) bool {
 		switch c := s[i]; {
 		case c <= ' ' || c >= 0x7f:
 			return false
-		case c == '@' || c == '/' || c == '\\' || c == '?' || c == '#' || c == '"' || c == '<' || c == '>' || c == '^' ||
+		case c == '@' || c == '/' || c == '\\' || c == '?' || c == '#' || c == '"' || c == '<' ||
+			c == '>' || c == '^' ||
 			c == '`' || c == '{' || c == '|' || c == '}':
 			return false
 		}

@@ -14,7 +14,9 @@ func FuzzHeads(f *testing.F) {
 	f.Add([]byte{1, 5, 9, 2, 5, 9, 0, 0, 0, 1, 5, 9, 2, 5, 9, 0, 0, 0})
 	f.Add([]byte{1, 200, 0, 0, 0, 0, 255, 3, 0, 1, 200, 0, 0, 0, 0, 1, 200, 0, 0, 0, 0})
 	f.Add([]byte{8, 250, 1, 7, 250, 1, 0, 1, 1, 8, 250, 1, 0, 1, 1, 255, 0, 0, 8, 250, 1, 0, 0, 0})
-	names := []string{"", "x-request-id", "user-agent", "content-type", "cookie", "authorization", "x-other", "etag", "grpc-timeout"}
+	names := []string{
+		"", "x-request-id", "user-agent", "content-type", "cookie", "authorization", "x-other", "etag", "grpc-timeout",
+	}
 	text := string(make([]byte, 1024)) // of which values are parts; what the bytes are does not matter to the table
 	f.Fuzz(func(t *testing.T, steps []byte) {
 		var o output

@@ -30,10 +30,14 @@ func TestHeaderEncodingRoundTrip(t *testing.T) {
 				h.Path += "?q"
 			}
 			want := []hpack.HeaderField{
-				{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: h.Path}, {Name: ":authority", Value: "a"},
+				{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: h.Path},
+				{Name: ":authority", Value: "a"},
 			}
 			for range r.IntN(12) {
-				name := []string{"x-request-id", "user-agent", "content-type", "cookie", "authorization", "x-other", "y-other", "content-length", "etag"}[r.IntN(9)]
+				name := []string{
+					"x-request-id", "user-agent", "content-type", "cookie", "authorization", "x-other", "y-other",
+					"content-length", "etag",
+				}[r.IntN(9)]
 				length := []int{0, 1, 2, 30, 126, 127, 128, 300}[r.IntN(8)]
 				if r.IntN(100) == 0 {
 					length = 5000 // more than the table holds

@@ -28,7 +28,9 @@ func TestPseudoHeaderValidCharacters(t *testing.T) {
 		":method":    {validMethod, method, method},
 		":scheme":    {validScheme, letters, letters + digits + "+-."},
 		":authority": {validAuthority, host, host},
-		":path":      {func(s string) bool { return validPath(s, "GET") }, "/", host + "\"#/<>?@\\^`{|}" + string(high)},
+		":path": {
+			func(s string) bool { return validPath(s, "GET") }, "/", host + "\"#/<>?@\\^`{|}" + string(high),
+		},
 	} {
 		for i := range 256 {
 			one := string([]byte{byte(i)})
@@ -47,7 +49,8 @@ func TestFrameHeaderEncoding(t *testing.T) {
 	want := http2.FrameHeader{Length: 0x010203, Flags: 5, StreamID: 0x06070809}
 	for _, length := range []int{0x010203, 0x0a0b0c} {
 		h, err := http2.ReadFrameHeader(bytes.NewReader(b))
-		if err != nil || int(h.Length) != length || h.Type != want.Type || h.Flags != want.Flags || h.StreamID != want.StreamID {
+		if err != nil || int(h.Length) != length || h.Type != want.Type || h.Flags != want.Flags ||
+			h.StreamID != want.StreamID {
 			t.Errorf("% x: %v, %v", b, h, err)
 		}
 		if got := parseFrameHeader(b); got != (frameHeader{length, frameData, 5, want.StreamID}) {

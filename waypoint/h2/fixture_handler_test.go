@@ -12,7 +12,8 @@ import (
 func (f *fixture) handle(s *Stream) {
 	s.recv.mu.Lock()
 	h := s.recv.head
-	parks := h.Method == "CONNECT" || h.Upgrade != "" || h.Path == "/echo" || h.Path == "/wait" || h.Path == "/never-read"
+	parks := h.Method == "CONNECT" || h.Upgrade != "" || h.Path == "/echo" || h.Path == "/wait" ||
+		h.Path == "/never-read"
 	s.recv.mu.Unlock()
 	if parks {
 		f.waitingHandlers.Add(1)

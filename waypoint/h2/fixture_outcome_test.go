@@ -34,7 +34,8 @@ func (f *fixture) syncFrames() []string {
 			case line, ok := <-f.frames:
 				if !ok {
 					// Nothing can wait for the peer now.
-					for end := time.Now().Add(30 * time.Second); f.pendingResponses.Load() > 0 && time.Now().Before(end); {
+					for end := time.Now().Add(30 * time.Second); f.pendingResponses.Load() > 0 &&
+						time.Now().Before(end); {
 						time.Sleep(time.Millisecond)
 					}
 					return append(lines, "< closed")
@@ -173,7 +174,10 @@ func (f *fixture) collectFrames() {
 		case *http2.SettingsFrame:
 			if !fr.IsAck() {
 				line := "< SETTINGS"
-				_ = fr.ForeachSetting(func(s http2.Setting) error { line += fmt.Sprintf(" %d=%d", s.ID, s.Val); return nil })
+				_ = fr.ForeachSetting(func(s http2.Setting) error {
+					line += fmt.Sprintf(" %d=%d", s.ID, s.Val)
+					return nil
+				})
 				f.frames <- line
 			} else {
 				f.frames <- "< SETTINGS ack"

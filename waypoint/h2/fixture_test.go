@@ -153,7 +153,9 @@ func newFixture(t *testing.T, file, role, options string) *fixture {
 	f.framer = http2.NewFramer(theirs, bufio.NewReader(theirs))
 	f.framer.AllowIllegalWrites = true
 	f.framer.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
-	o := Options{MaxConcurrentStreams: 3, MaxHeaderListSize: 1000, InitialWindow: 100, Logger: slog.New(slog.DiscardHandler)}
+	o := Options{
+		MaxConcurrentStreams: 3, MaxHeaderListSize: 1000, InitialWindow: 100, Logger: slog.New(slog.DiscardHandler),
+	}
 	raw := false
 	for _, opt := range strings.Fields(options) {
 		k, v, _ := strings.Cut(opt, "=")
@@ -264,8 +266,9 @@ func (f *fixture) sendFrame(typ string, id uint32, end, more bool, pad int, rest
 			_ = f.framer.WriteContinuation(id, !more, f.block.Bytes())
 			return
 		}
-		_ = f.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: f.block.Bytes(), EndStream: end, EndHeaders: !more,
-			PadLength: uint8(max(pad, 0)), Priority: priority})
+		_ = f.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: f.block.Bytes(), EndStream: end,
+			EndHeaders: !more,
+			PadLength:  uint8(max(pad, 0)), Priority: priority})
 	case "DATA":
 		data := []byte(arg)
 		if strings.HasPrefix(arg, "x*") {

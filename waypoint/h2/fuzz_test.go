@@ -54,10 +54,14 @@ func FuzzServer(f *testing.F) {
 	fr := http2.NewFramer(&seed, nil)
 	var block bytes.Buffer
 	enc := hpack.NewEncoder(&block)
-	for _, kv := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", "/echo"}, {":authority", "a"}, {"cookie", "a=1"}} {
+	for _, kv := range [][2]string{
+		{":method", "POST"}, {":scheme", "http"}, {":path", "/echo"}, {":authority", "a"}, {"cookie", "a=1"},
+	} {
 		_ = enc.WriteField(hpack.HeaderField{Name: kv[0], Value: kv[1]})
 	}
-	_ = fr.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: block.Bytes(), EndHeaders: true, PadLength: 3})
+	_ = fr.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: 1, BlockFragment: block.Bytes(), EndHeaders: true, PadLength: 3,
+	})
 	_ = fr.WriteData(1, false, []byte("hello"))
 	_ = fr.WriteDataPadded(1, true, []byte("end"), make([]byte, 9))
 	_ = fr.WriteHeaders(http2.HeadersFrameParam{StreamID: 3, BlockFragment: block.Bytes()[:4]})
@@ -80,7 +84,10 @@ func FuzzServer(f *testing.F) {
 		budget := NewBudget(1 << 20)
 		stats := [3]Stats{}
 		for i, size := range []int{int(readSize)%4096 + 1, 1 << 20, int(readSize) + 1} {
-			in := &cannedTransport{Reader: bytes.NewReader(append([]byte(http2.ClientPreface+settings), data...)), readSize: size, bulk: i == 2}
+			in := &cannedTransport{
+				Reader:   bytes.NewReader(append([]byte(http2.ClientPreface+settings), data...)),
+				readSize: size, bulk: i == 2,
+			}
 			c := NewServer(in, Options{Budget: budget, Logger: slog.New(slog.DiscardHandler)}, fixtureHandler)
 			done := make(chan struct{})
 			go func() { _ = c.Serve(); close(done) }()
@@ -102,7 +109,8 @@ func FuzzServer(f *testing.F) {
 					break
 				}
 				if time.Now().After(end) {
-					t.Fatalf("left: %d handlers, and in the budget %d, %d and %d", n, budget.Grown(), budget.Queued(), budget.Held())
+					t.Fatalf("left: %d handlers, and in the budget %d, %d and %d", n, budget.Grown(),
+						budget.Queued(), budget.Held())
 				}
 			}
 		}
@@ -120,13 +128,18 @@ func FuzzClient(f *testing.F) {
 	fr := http2.NewFramer(&seed, nil)
 	_ = fr.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: []byte{0x88}, EndHeaders: true})
 	_ = fr.WriteData(1, true, []byte("hello"))
-	_ = fr.WriteHeaders(http2.HeadersFrameParam{StreamID: 3, BlockFragment: []byte{0x8d}, EndHeaders: true, EndStream: true})
+	_ = fr.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: 3, BlockFragment: []byte{0x8d}, EndHeaders: true, EndStream: true,
+	})
 	_ = fr.WriteRSTStream(5, 7)
 	_ = fr.WriteGoAway(3, 0, nil)
 	f.Add(seed.Bytes(), uint16(9))
 	settings := string(appendSettings(nil))
 	f.Fuzz(func(t *testing.T, data []byte, readSize uint16) {
-		in := &cannedTransport{Reader: bytes.NewReader(append([]byte(settings), data...)), readSize: int(readSize)%4096 + 1, bulk: readSize%2 == 0}
+		in := &cannedTransport{
+			Reader: bytes.NewReader(append([]byte(settings), data...)), readSize: int(readSize)%4096 + 1,
+			bulk: readSize%2 == 0,
+		}
 		budget := NewBudget(1 << 20)
 		c := NewClient(in, Options{Budget: budget, Logger: slog.New(slog.DiscardHandler)})
 		var all sync.WaitGroup

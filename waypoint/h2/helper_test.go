@@ -17,12 +17,16 @@ var certificate = sync.OnceValue(func() tls.Certificate {
 })
 
 func serverTLS() *tls.Config {
-	return &tls.Config{Certificates: []tls.Certificate{certificate()}, NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13,
+	return &tls.Config{Certificates: []tls.Certificate{certificate()}, NextProtos: []string{"h2"},
+		MinVersion:       tls.VersionTLS13,
 		CurvePreferences: []tls.CurveID{tls.X25519}, DynamicRecordSizingDisabled: true, SessionTicketsDisabled: true}
 }
 
 func clientTLS() *tls.Config {
-	return &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13, DynamicRecordSizingDisabled: true}
+	return &tls.Config{
+		InsecureSkipVerify: true, NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13,
+		DynamicRecordSizingDisabled: true,
+	}
 }
 
 // listen runs serve for each TLS connection that is accepted on loopback, and returns the address.

@@ -18,7 +18,8 @@ import (
 // well; when they are few again, it is as it was.
 func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	b := NewBudget(16 << 20)
-	if upTo, usual := b.ScaleWindows(64); upTo != 64 || !usual || b.initialWindow(normalInitialWindow, true) != normalInitialWindow {
+	if upTo, usual := b.ScaleWindows(64); upTo != 64 || !usual ||
+		b.initialWindow(normalInitialWindow, true) != normalInitialWindow {
 		t.Errorf("64 requests: windows of %d for up to %d", b.initialWindow(normalInitialWindow, true), upTo)
 	}
 	_, client := newConnPair(t, Options{}, Options{Budget: b}, func(s *Stream) {
@@ -89,7 +90,9 @@ func TestInitialWindowChangesDuringTransfer(t *testing.T) {
 		}
 	}
 
-	download := dialClient(t, startGoServer(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.Copy(w, &patternReader{n: length}) }), Options{Budget: b})
+	download := dialClient(t, startGoServer(t, func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.Copy(w, &patternReader{n: length})
+	}), Options{Budget: b})
 	upload := startServerWithOptions(t, Options{Budget: b}, func(s *Stream) {
 		if _, err := s.ReadHead(new(message.Head)); err != nil {
 			t.Error(err)

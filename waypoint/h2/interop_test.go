@@ -97,7 +97,8 @@ func TestLargeBodyWithGoServer(t *testing.T) {
 	c := dialClient(t, addr, Options{})
 	s := openStream(t, c, &message.Head{Method: "POST", Scheme: "https", Authority: "a", Path: "/"}, false)
 	go func() {
-		if _, err := io.CopyBuffer(struct{ io.Writer }{s}, &patternReader{n: largeBodySize()}, make([]byte, 64<<10)); err != nil {
+		if _, err := io.CopyBuffer(struct{ io.Writer }{s}, &patternReader{n: largeBodySize()},
+			make([]byte, 64<<10)); err != nil {
 			t.Error(err)
 		}
 		if err := s.CloseWrite(nil); err != nil {
@@ -132,7 +133,8 @@ func TestHeadersAndTrailersWithGoClient(t *testing.T) {
 		}
 		out.Reset()
 		out.Status = 201
-		out.Fields.Append("x-saw", fmt.Sprint(h.Method, " ", h.Authority, " ", h.Path, " ", h.Fields.Value(header.Cookie), " ", end))
+		out.Fields.Append("x-saw",
+			fmt.Sprint(h.Method, " ", h.Authority, " ", h.Path, " ", h.Fields.Value(header.Cookie), " ", end))
 		out.Fields.Append("connection", "close")
 		out.Fields.Append("x-large", strings.Repeat("l", 40<<10)) // needs CONTINUATION
 		if err := s.WriteHead(&out, false); err != nil {
@@ -170,7 +172,8 @@ func TestHeadersAndTrailersWithGoServer(t *testing.T) {
 		body, _ := io.ReadAll(r.Body)
 		w.Header().Set("Trailer", "X-Sum")
 		w.WriteHeader(http.StatusEarlyHints)
-		w.Header().Set("X-Saw", fmt.Sprint(r.Method, " ", r.Host, " ", r.URL.Path, " ", r.Header.Get("Cookie"), " ", string(body), " ", r.Trailer.Get("X-T")))
+		w.Header().Set("X-Saw", fmt.Sprint(r.Method, " ", r.Host, " ", r.URL.Path, " ", r.Header.Get("Cookie"), " ",
+			string(body), " ", r.Trailer.Get("X-T")))
 		w.WriteHeader(http.StatusNotFound)
 		_, _ = io.WriteString(w, "gone")
 		w.Header().Set("X-Sum", "4")
@@ -207,7 +210,9 @@ func TestHeadersAndTrailersWithGoServer(t *testing.T) {
 func TestGoClientOpensTunnel(t *testing.T) {
 	addr := startServer(t, echoHandler)
 	pr, pw := io.Pipe()
-	req := &http.Request{Method: "CONNECT", URL: mustURL("https://" + addr), Host: "10.0.0.1:80", Header: http.Header{}, Body: pr}
+	req := &http.Request{
+		Method: "CONNECT", URL: mustURL("https://" + addr), Host: "10.0.0.1:80", Header: http.Header{}, Body: pr,
+	}
 	resp, err := newGoClient(t).Do(req)
 	if err != nil {
 		t.Fatal(err)

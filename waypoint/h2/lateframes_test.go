@@ -39,7 +39,8 @@ func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
 				}
 			}
 			for i := range uint32(canceled) {
-				if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, BlockFragment: []byte{0x88}, EndHeaders: true}); err != nil {
+				if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, BlockFragment: []byte{0x88},
+					EndHeaders: true}); err != nil {
 					return err
 				}
 				if err := fr.WriteData(2*i+1, true, []byte("late")); err != nil {
@@ -52,7 +53,9 @@ func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
 					return err
 				}
 				if h, ok := f.(*http2.HeadersFrame); ok {
-					return fr.WriteHeaders(http2.HeadersFrameParam{StreamID: h.StreamID, BlockFragment: []byte{0x88}, EndHeaders: true, EndStream: true})
+					return fr.WriteHeaders(http2.HeadersFrameParam{
+						StreamID: h.StreamID, BlockFragment: []byte{0x88}, EndHeaders: true, EndStream: true,
+					})
 				}
 			}
 		}()
@@ -154,7 +157,9 @@ func TestResponseRacingResetReleasesBudget(t *testing.T) {
 	if err := s.CloseWrite(nil); err != nil {
 		t.Fatal(err)
 	}
-	testutil.WaitFor(t, "the answer has come", func() bool { return client.ActiveStreams() == 0 && budget.Queued() == 4 })
+	testutil.WaitFor(t, "the answer has come", func() bool {
+		return client.ActiveStreams() == 0 && budget.Queued() == 4
+	})
 	s.resetLater(message.Cancel)
 	if n := budget.Queued(); n != 0 {
 		t.Errorf("%d bytes stay in the budget", n)

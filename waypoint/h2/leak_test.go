@@ -16,19 +16,20 @@ import (
 func TestRandomOperationsLeakNothing(t *testing.T) {
 	sb, cb := NewBudget(64<<20), NewBudget(64<<20)
 	lenient := Limits{ResetBurst: 1 << 30, ControlBurst: 1 << 30}
-	server, client := newConnPair(t, Options{Budget: sb, Workers: &WorkerPool{}, Limits: lenient}, Options{Budget: cb, Limits: lenient}, func(s *Stream) {
-		var h message.Head
-		if _, err := s.ReadHead(&h); err != nil {
-			return
-		}
-		if h.Method == "CONNECT" {
-			if s.WriteHead(okResponse(), false) == nil {
-				doRandomOperations(s.Tunnel())
+	server, client := newConnPair(t, Options{Budget: sb, Workers: &WorkerPool{}, Limits: lenient},
+		Options{Budget: cb, Limits: lenient}, func(s *Stream) {
+			var h message.Head
+			if _, err := s.ReadHead(&h); err != nil {
+				return
 			}
-			return
-		}
-		doRandomOperations(streamAsConn{s})
-	})
+			if h.Method == "CONNECT" {
+				if s.WriteHead(okResponse(), false) == nil {
+					doRandomOperations(s.Tunnel())
+				}
+				return
+			}
+			doRandomOperations(streamAsConn{s})
+		})
 	var all sync.WaitGroup
 	for range 16 {
 		all.Go(func() {

@@ -12,7 +12,8 @@ import (
 // OnReset(nil) returns only when the function that it takes back does not run any more: what that function uses may be given to
 // another request then.
 func TestOnResetNilWaitsForACallInProgress(t *testing.T) {
-	ready, running, release, returned := make(chan struct{}), make(chan struct{}), make(chan struct{}), make(chan struct{})
+	ready, running, release, returned := make(chan struct{}), make(chan struct{}), make(chan struct{}),
+		make(chan struct{})
 	addr := startServer(t, func(s *Stream) {
 		var h message.Head
 		if _, err := s.ReadHead(&h); err != nil {

@@ -194,7 +194,8 @@ const maxEarnedTokens = 1 << 20
 // spendControl accounts for a frame that moves no data.
 func (c *Conn) chargeControlFrames(n int, frameName string) error {
 	if sent := c.out.dataFrames.Swap(0); sent > 0 {
-		c.controlBucket.earnedTokens = int(min(int64(c.controlBucket.earnedTokens)+sent*controlFramesPerData, maxEarnedTokens))
+		c.controlBucket.earnedTokens = int(min(int64(c.controlBucket.earnedTokens)+sent*controlFramesPerData,
+			maxEarnedTokens))
 	}
 	if !c.controlBucket.take(n) {
 		return newConnError(message.EnhanceYourCalm, "too many "+frameName+" frames")

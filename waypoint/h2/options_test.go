@@ -10,10 +10,13 @@ import (
 // The defaults are those that Options and docs/reference/limits.md name.
 func TestOptionDefaults(t *testing.T) {
 	want := Options{
-		MaxConcurrentStreams: 100, PeerMaxStreams: 100, InitialWindow: 64 * kib, MaxWindow: 4 * mib, ConnWindow: 16 * mib, MaxFrameSize: 16 * kib,
-		MaxHeaderListSize: 60 * kib, KeepaliveTimeout: 20 * time.Second, PrefaceTimeout: 10 * time.Second, Logger: slog.Default(),
+		MaxConcurrentStreams: 100, PeerMaxStreams: 100, InitialWindow: 64 * kib, MaxWindow: 4 * mib,
+		ConnWindow: 16 * mib, MaxFrameSize: 16 * kib,
+		MaxHeaderListSize: 60 * kib, KeepaliveTimeout: 20 * time.Second, PrefaceTimeout: 10 * time.Second,
+		Logger: slog.Default(),
 		Limits: Limits{
-			MaxHeaderFields: 100, MaxContinuations: 16, ResetBurst: 500, ResetsPerSecond: 50, ControlBurst: 1000, ControlsPerSecond: 100,
+			MaxHeaderFields: 100, MaxContinuations: 16, ResetBurst: 500, ResetsPerSecond: 50, ControlBurst: 1000,
+			ControlsPerSecond: 100,
 			MaxQueuedControls: 1000, MaxInformational: 16,
 		},
 	}
@@ -24,7 +27,9 @@ func TestOptionDefaults(t *testing.T) {
 
 // Sizes that HTTP/2 does not have become the nearest that it has.
 func TestOutOfRangeSizesAreClamped(t *testing.T) {
-	for given, want := range map[uint32][4]uint32{1: {1, 1, defaultWindow, 16 * kib}, 1 << 31: {maxWindow, maxWindow, maxWindow, maxFrameSize}} {
+	for given, want := range map[uint32][4]uint32{
+		1: {1, 1, defaultWindow, 16 * kib}, 1 << 31: {maxWindow, maxWindow, maxWindow, maxFrameSize},
+	} {
 		o := Options{InitialWindow: given, MaxWindow: 1, ConnWindow: given, MaxFrameSize: given}.withDefaults()
 		if got := [4]uint32{o.InitialWindow, o.MaxWindow, o.ConnWindow, o.MaxFrameSize}; got != want {
 			t.Errorf("%d: %d, want %d", given, got, want)

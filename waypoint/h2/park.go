@@ -78,7 +78,8 @@ func (c *Conn) ParkIdle() (parked int) {
 		if p.waiting && !p.marked {
 			p.waitingSince = now
 		}
-		idle := (p.waiting || p.resume != nil) && p.idleTimeout > 0 && now-p.waitingSince >= int64(p.idleTimeout) && r.data.size == 0 && !r.readClosed
+		idle := (p.waiting || p.resume != nil) && p.idleTimeout > 0 && now-p.waitingSince >= int64(p.idleTimeout) &&
+			r.data.size == 0 && !r.readClosed
 		if idle {
 			r.readClosed, r.writeStillOpen = true, true
 		}

@@ -95,7 +95,8 @@ func (c *Conn) readLoop(prefix []byte) error {
 		case need > len(buf):
 			// One frame is longer than the buffer: only with a larger MaxFrameSize, and no longer than that.
 			buf = append(make([]byte, 0, need), rest...)[:need]
-		case large == nil && len(rest) < largeReadBufferSize && (full || need > smallReadBufferSize) && !c.canReadDirect():
+		case large == nil && len(rest) < largeReadBufferSize && (full || need > smallReadBufferSize) &&
+			!c.canReadDirect():
 			large = readBufferPool.Get().(*readBuffer)
 			smallReads = 0
 			copy(large[:], rest)
@@ -301,7 +302,10 @@ func (c *Conn) beginData(h frameHeader, p []byte) (int, error) {
 			s = nil
 		}
 	}
-	r.data = dataFrame{inProgress: true, stream: s, remaining: data, padding: padding, endStream: end, large: h.length >= minBlockSize && !h.has(flagPadded)}
+	r.data = dataFrame{
+		inProgress: true, stream: s, remaining: data, padding: padding, endStream: end,
+		large: h.length >= minBlockSize && !h.has(flagPadded),
+	}
 	c.endData()
 	return used, nil
 }
@@ -394,7 +398,11 @@ func (c *Conn) onEndStream(s *Stream) {
 // streamError resets one stream for its peer's fault.
 func (c *Conn) resetForPeerError(s *Stream, code message.ResetCode, reason string) error {
 	c.opts.Logger.Debug("h2: stream error", "stream", s.id, "code", codeName(code), "reason", reason)
-	s.abort(&message.ResetError{Code: code, Cause: &message.MalformedError{Status: 502, Details: "http2.violation.of.messaging.rule", Reason: reason}})
+	s.abort(&message.ResetError{
+		Code: code, Cause: &message.MalformedError{
+			Status: 502, Details: "http2.violation.of.messaging.rule", Reason: reason,
+		},
+	})
 	return c.chargeReset()
 }
 
@@ -404,7 +412,9 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 	c.closedIDs.add(id, causeLocalReset)
 	c.mu.Unlock()
 	c.resetsSent.Add(1)
-	if !c.out.queueControl(c.opts.Limits.MaxQueuedControls, func(b []byte) []byte { return appendRSTStream(b, id, code) }) {
+	if !c.out.queueControl(c.opts.Limits.MaxQueuedControls, func(b []byte) []byte {
+		return appendRSTStream(b, id, code)
+	}) {
 		return errControlFlood
 	}
 	if r := &c.reader; code == message.RefusedStream && !r.settingsAcked && r.earlyRejectCount < maxEarlyRejects {

@@ -136,7 +136,9 @@ func newPeerScript(client bool, long, other int) *peerScript {
 		})
 	}
 	headers := func(index int, end bool) {
-		add(fr.WriteHeaders(http2.HeadersFrameParam{StreamID: streamIDForIndex(index), BlockFragment: head, EndHeaders: true, EndStream: end}),
+		add(fr.WriteHeaders(http2.HeadersFrameParam{
+			StreamID: streamIDForIndex(index), BlockFragment: head, EndHeaders: true, EndStream: end,
+		}),
 			func(v *observedState) {
 				v.streams[index].heads++
 				if end {
@@ -149,7 +151,9 @@ func newPeerScript(client bool, long, other int) *peerScript {
 		add(fr.WriteSettings(list...), func(v *observedState) { v.settingsAcks++ })
 	}
 	credit := func(index int, n uint32) {
-		add(fr.WriteWindowUpdate(streamIDForIndex(index), n), func(v *observedState) { v.streams[index].sent += int(n) })
+		add(fr.WriteWindowUpdate(streamIDForIndex(index), n), func(v *observedState) {
+			v.streams[index].sent += int(n)
+		})
 	}
 
 	settings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0})
@@ -171,7 +175,9 @@ func newPeerScript(client bool, long, other int) *peerScript {
 	data(1, other, 200, false)
 	settings()
 	data(1, other, 0, false)
-	add(fr.WriteHeaders(http2.HeadersFrameParam{StreamID: streamIDForIndex(1), BlockFragment: []byte{0x5f, 1, 't'}, EndHeaders: true, EndStream: true}),
+	add(fr.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: streamIDForIndex(1), BlockFragment: []byte{0x5f, 1, 't'}, EndHeaders: true, EndStream: true,
+	}),
 		func(v *observedState) { v.streams[1].ends++; v.streams[1].trailers++ })
 
 	headers(2, false)
@@ -208,7 +214,9 @@ func (s *peerScript) play(t *testing.T, bulk bool, pauses []int, record int) {
 	t.Helper()
 	p := &scriptTransport{peerScript: s, bulk: bulk, pauses: pauses, recordSize: record, done: make(chan struct{})}
 	p.changed.L = &p.mu
-	o := Options{InitialWindow: 16 << 20, ConnWindow: 64 << 20, MaxFrameSize: 1 << 20, Logger: slog.New(slog.DiscardHandler)}
+	o := Options{
+		InitialWindow: 16 << 20, ConnWindow: 64 << 20, MaxFrameSize: 1 << 20, Logger: slog.New(slog.DiscardHandler),
+	}
 	var c *Conn
 	if s.client {
 		c = NewClient(p, o)
@@ -323,7 +331,8 @@ func (p *scriptTransport) waitForExpected() bool {
 		p.changed.Wait()
 	}
 	if p.failure != "" {
-		p.failure = fmt.Sprintf("when %d bytes of %d have come and the reader waits\nseen %+v\nwant %+v", p.offset, len(p.wire), p.observed, want)
+		p.failure = fmt.Sprintf("when %d bytes of %d have come and the reader waits\nseen %+v\nwant %+v", p.offset,
+			len(p.wire), p.observed, want)
 		return false
 	}
 	return true

@@ -20,7 +20,10 @@ type recvWindow struct {
 }
 
 func newRecvWindow(first int64, c *Conn) recvWindow {
-	return recvWindow{initialSize: first, maxInitialSize: first, size: first, avail: first, sampleStart: int64(time.Since(c.startTime))}
+	return recvWindow{
+		initialSize: first, maxInitialSize: first, size: first, avail: first,
+		sampleStart: int64(time.Since(c.startTime)),
+	}
 }
 
 // overflows tells whether the peer has sent more than it may. What it has taken from its window before that became smaller may come late.
@@ -84,7 +87,8 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 	}
 	want = min(want, int64(c.opts.MaxWindow))
 	for _, larger := range [...]int64{want, min(want, 2*w.size)} { // the budget may have room for less
-		if larger > w.size && c.opts.Budget.reserveGrowth(windowGrowth(larger, w.initialSize)-windowGrowth(w.size, w.initialSize)) {
+		if larger > w.size &&
+			c.opts.Budget.reserveGrowth(windowGrowth(larger, w.initialSize)-windowGrowth(w.size, w.initialSize)) {
 			w.size = larger
 			return
 		}

@@ -84,7 +84,8 @@ func (c *Conn) currentRTT(now int64) time.Duration {
 func (c *Conn) maybeProbeRTT() {
 	p, now := &c.rttStats, int64(time.Since(c.startTime))
 	sent := p.probeSentAt.Load()
-	if now-sent < int64(rttProbeInterval) || p.probePending.Load() || p.noDataSinceProbe.Load() || !p.probeSentAt.CompareAndSwap(sent, now) {
+	if now-sent < int64(rttProbeInterval) || p.probePending.Load() || p.noDataSinceProbe.Load() ||
+		!p.probeSentAt.CompareAndSwap(sent, now) {
 		return
 	}
 	p.probePending.Store(true)

@@ -27,7 +27,10 @@ type delayedWrite struct {
 }
 
 func newDelayedConn(nc net.Conn, oneWayDelay *atomic.Int64, reportsRTT bool) *delayedConn {
-	f := &delayedConn{Conn: nc, oneWayDelay: oneWayDelay, reportsRTT: reportsRTT, out: make(chan delayedWrite, 1<<16), closed: make(chan struct{})}
+	f := &delayedConn{
+		Conn: nc, oneWayDelay: oneWayDelay, reportsRTT: reportsRTT, out: make(chan delayedWrite, 1<<16),
+		closed: make(chan struct{}),
+	}
 	go func() {
 		for {
 			select {
@@ -84,7 +87,8 @@ func TestUploadAdaptsToRTT(t *testing.T) {
 				var oneWayDelay atomic.Int64
 				oneWayDelay.Store(int64(c.from / 2))
 				a, b := net.Pipe()
-				serverConn, clientConn := newDelayedConn(a, &oneWayDelay, c.reportsRTT), newDelayedConn(b, &oneWayDelay, c.reportsRTT)
+				serverConn, clientConn := newDelayedConn(a, &oneWayDelay, c.reportsRTT),
+					newDelayedConn(b, &oneWayDelay, c.reportsRTT)
 				server, client := NewServer(serverConn, Options{}, respondAfterBody), NewClient(clientConn, Options{})
 				go func() { _ = server.Serve() }()
 				go func() { _ = client.Serve() }()
@@ -99,7 +103,8 @@ func TestUploadAdaptsToRTT(t *testing.T) {
 					return int(time.Since(began) / (2 * time.Duration(oneWayDelay.Load())))
 				}
 				if n := upload(); n > 20 && c.from > time.Millisecond {
-					t.Errorf("32 MiB took %d round trips; with windows of 4 MiB it is 8, and some until they have grown", n)
+					t.Errorf("32 MiB took %d round trips; with windows of 4 MiB it is 8, and some until "+
+						"they have grown", n)
 				}
 				oneWayDelay.Store(int64(c.to / 2))
 				for range 2 { // a fast one may be over before enough PINGs have measured

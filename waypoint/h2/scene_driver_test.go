@@ -266,7 +266,8 @@ func (u *streamDriver) readHead() string {
 		}
 		return formatError(err)
 	}
-	text := strings.Join(strings.Fields(fmt.Sprintln(cmp.Or(h.Method, strconv.Itoa(h.Status)), h.Scheme, h.Authority, h.Path, h.Upgrade)), " ") + formatHeaders(&h.Fields)
+	text := strings.Join(strings.Fields(fmt.Sprintln(cmp.Or(h.Method, strconv.Itoa(h.Status)), h.Scheme, h.Authority,
+		h.Path, h.Upgrade)), " ") + formatHeaders(&h.Fields)
 	if end {
 		text += " end"
 	}
@@ -282,7 +283,9 @@ func (u *streamDriver) parseHead(words []string) (h *message.Head, end bool) {
 	if status, err := strconv.Atoi(words[0]); err == nil {
 		h = &message.Head{Status: status}
 	}
-	outside := map[string]*string{":scheme": &h.Scheme, ":authority": &h.Authority, ":path": &h.Path, ":protocol": &h.Upgrade}
+	outside := map[string]*string{
+		":scheme": &h.Scheme, ":authority": &h.Authority, ":path": &h.Path, ":protocol": &h.Upgrade,
+	}
 	for _, w := range words[1:] {
 		name, value, _ := strings.Cut(w, "=")
 		if count, ok := strings.CutPrefix(value, "x*"); ok {

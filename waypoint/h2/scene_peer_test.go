@@ -125,7 +125,8 @@ func (p *scenePeer) writeFrame(words []string) {
 		p.writeData(uint32(p.scene.parseInt(words[1])), p.scene.parseInt(words[2]), words[3:])
 	case "GOAWAY": // with so many bytes of debug data
 		words = append(words, "0")
-		_ = f.framer.WriteGoAway(uint32(p.scene.parseInt(words[1])), http2.ErrCode(p.scene.parseInt(words[2])), bytes.Repeat([]byte("x"), p.scene.parseInt(words[3])))
+		_ = f.framer.WriteGoAway(uint32(p.scene.parseInt(words[1])), http2.ErrCode(p.scene.parseInt(words[2])),
+			bytes.Repeat([]byte("x"), p.scene.parseInt(words[3])))
 	case "ZEROS":
 		_, _ = f.peerConn.Write(make([]byte, p.scene.parseInt(words[1])))
 	default:

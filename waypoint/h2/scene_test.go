@@ -113,10 +113,16 @@ type outputLine struct {
 }
 
 func newScene(t *testing.T, words []string) *scene {
-	sc := &scene{t: t, budget: NewBudget(1 << 30), lineStart: time.Now(), drivers: map[uint32]*streamDriver{}, counters: map[string]int64{}}
+	sc := &scene{
+		t: t, budget: NewBudget(1 << 30), lineStart: time.Now(), drivers: map[uint32]*streamDriver{},
+		counters: map[string]int64{},
+	}
 	sc.remote = newScenePeer(sc)
 	sc.wire = newMemoryTransport(sc.remote.receive, func(event string) { sc.recordf(0, "< %s", event) })
-	o := Options{Budget: sc.budget, Logger: slog.New(slog.DiscardHandler), OnGoAway: func(*Conn) { sc.recordf(0, "= no new streams") }}
+	o := Options{
+		Budget: sc.budget, Logger: slog.New(slog.DiscardHandler),
+		OnGoAway: func(*Conn) { sc.recordf(0, "= no new streams") },
+	}
 	for _, w := range words[1:] {
 		sc.applyOption(&o, w)
 	}
@@ -145,18 +151,23 @@ func (sc *scene) serve() { sc.recordf(0, "= Serve: %s", formatError(sc.conn.Serv
 func (sc *scene) applyOption(o *Options, word string) {
 	name, value, _ := strings.Cut(word, "=")
 	sizes := map[string]*uint32{
-		"streams": &o.MaxConcurrentStreams, "peer-streams": &o.PeerMaxStreams, "window": &o.InitialWindow, "max-window": &o.MaxWindow,
-		"conn-window": &o.ConnWindow, "frame": &o.MaxFrameSize, "list": &o.MaxHeaderListSize, "max-streams": &o.MaxStreams,
+		"streams": &o.MaxConcurrentStreams, "peer-streams": &o.PeerMaxStreams, "window": &o.InitialWindow,
+		"max-window":  &o.MaxWindow,
+		"conn-window": &o.ConnWindow, "frame": &o.MaxFrameSize, "list": &o.MaxHeaderListSize,
+		"max-streams": &o.MaxStreams,
 	}
 	limits := map[string]*int{
-		"fields": &o.Limits.MaxHeaderFields, "continuations": &o.Limits.MaxContinuations, "resets": &o.Limits.ResetBurst,
-		"controls": &o.Limits.ControlBurst, "unsent": &o.Limits.MaxQueuedControls, "informational": &o.Limits.MaxInformational,
+		"fields": &o.Limits.MaxHeaderFields, "continuations": &o.Limits.MaxContinuations,
+		"resets":   &o.Limits.ResetBurst,
+		"controls": &o.Limits.ControlBurst, "unsent": &o.Limits.MaxQueuedControls,
+		"informational": &o.Limits.MaxInformational,
 	}
 	times := map[string]*time.Duration{
 		"keepalive": &o.KeepaliveInterval, "idle": &o.IdleTimeout, "age": &o.MaxAge, "rtt": &sc.wire.rtt,
 	}
 	switches := map[string]*bool{
-		"raw": &sc.skipHandshake, "unserved": &sc.skipServe, "bulk": &sc.wire.bulk, "half-close": &sc.wire.supportsHalfClose, "connect-protocol": &o.EnableConnectProtocol,
+		"raw": &sc.skipHandshake, "unserved": &sc.skipServe, "bulk": &sc.wire.bulk,
+		"half-close": &sc.wire.supportsHalfClose, "connect-protocol": &o.EnableConnectProtocol,
 	}
 	switch {
 	case sizes[name] != nil:
@@ -195,7 +206,9 @@ func (sc *scene) parseDuration(word string) time.Duration {
 func (sc *scene) recordf(stream uint32, format string, args ...any) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	sc.output = append(sc.output, outputLine{time.Since(sc.lineStart), stream, strings.TrimSpace(fmt.Sprintf(format, args...))})
+	sc.output = append(sc.output, outputLine{
+		time.Since(sc.lineStart), stream, strings.TrimSpace(fmt.Sprintf(format, args...)),
+	})
 }
 
 // outcome returns what has come of a line. What runs side by side is put into an order: frames by stream, those of the connection last.
@@ -206,7 +219,8 @@ func (sc *scene) outcome() (lines []string) {
 	sc.output, sc.lineStart = nil, time.Now()
 	sc.mu.Unlock()
 	slices.SortStableFunc(pending, func(a, b outputLine) int {
-		order := cmp.Or(cmp.Compare(a.after, b.after), cmp.Compare(a.text[0], b.text[0]), cmp.Compare(a.stream-1, b.stream-1))
+		order := cmp.Or(cmp.Compare(a.after, b.after), cmp.Compare(a.text[0], b.text[0]),
+			cmp.Compare(a.stream-1, b.stream-1))
 		if order == 0 && a.text[0] == '=' {
 			return cmp.Compare(a.text, b.text)
 		}
@@ -238,7 +252,8 @@ func (sc *scene) changedCounters() (changed string) {
 		name string
 		n    int64
 	}{
-		{"streams", int64(sc.conn.ActiveStreams())}, {"tunnels", b.tunnelCount.Load()}, {"queued", b.Queued() - sc.otherQueuedBytes}, {"held", b.Held()}, {"grown", b.Grown()},
+		{"streams", int64(sc.conn.ActiveStreams())}, {"tunnels", b.tunnelCount.Load()},
+		{"queued", b.Queued() - sc.otherQueuedBytes}, {"held", b.Held()}, {"grown", b.Grown()},
 		{"refused", stats.Refused}, {"resets", stats.ResetsSent}, {"left", stats.OpenAtClose},
 	} {
 		if sc.counters[c.name] != c.n {
@@ -273,14 +288,18 @@ func (sc *scene) finish() {
 	sc.conn.out.mu.Lock()
 	sc.counters["waiting writers"] = int64(sc.conn.out.dataWaiters + sc.conn.out.share.waiters)
 	sc.conn.out.mu.Unlock()
-	for _, name := range []string{"streams", "tunnels", "queued", "held", "grown", "handlers", "known streams", "waiting writers"} {
+	for _, name := range []string{
+		"streams", "tunnels", "queued", "held", "grown", "handlers", "known streams", "waiting writers",
+	} {
 		if n := sc.counters[name]; n != 0 {
 			sc.t.Errorf("%s: %d at the end", name, n)
 		}
 	}
 	sc.wire.update(func(w *memoryTransport) {
-		if s := sc.conn.Stats(); !w.closed || s.BytesRead != w.bytesRead && !w.supportsHalfClose || s.BytesWritten != w.bytesWritten { // what is thrown away after the end does not count
-			sc.t.Errorf("closed %v, %d bytes read, %d written; the connection says %+v", w.closed, w.bytesRead, w.bytesWritten, s)
+		if s := sc.conn.Stats(); !w.closed || s.BytesRead != w.bytesRead && !w.supportsHalfClose ||
+			s.BytesWritten != w.bytesWritten { // what is thrown away after the end does not count
+			sc.t.Errorf("closed %v, %d bytes read, %d written; the connection says %+v", w.closed, w.bytesRead,
+				w.bytesWritten, s)
 		}
 	})
 }

@@ -101,13 +101,18 @@ func (c *manualCreditClient) must(err error) {
 func (c *manualCreditClient) sendRequest(path string) uint32 {
 	c.t.Helper()
 	c.block.Reset()
-	for _, f := range []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":authority", Value: "a"}, {Name: ":path", Value: path}} {
+	for _, f := range []hpack.HeaderField{
+		{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":authority", Value: "a"},
+		{Name: ":path", Value: path},
+	} {
 		c.must(c.enc.WriteField(f))
 	}
 	id := c.nextID
 	c.nextID += 2
 	talk := strings.HasPrefix(path, "/talk/")
-	c.must(c.fr.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: c.block.Bytes(), EndHeaders: true, EndStream: !talk}))
+	c.must(c.fr.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: id, BlockFragment: c.block.Bytes(), EndHeaders: true, EndStream: !talk,
+	}))
 	return id
 }
 
@@ -158,7 +163,9 @@ func TestStalledStreamsLeaveRoom(t *testing.T) {
 			was := c.firstStreamBytes.Load()
 			c.must(c.fr.WriteWindowUpdate(0, uint32(was))) // all that has come is read
 			c.must(c.fr.WriteWindowUpdate(1, uint32(was)))
-			testutil.WaitFor(t, "the download that is read goes on", func() bool { return c.firstStreamBytes.Load() > was })
+			testutil.WaitFor(t, "the download that is read goes on", func() bool {
+				return c.firstStreamBytes.Load() > was
+			})
 		})
 	}
 }
@@ -173,7 +180,10 @@ type autoCreditClient struct {
 
 // reads begins to read; stalled streams have taken their part already.
 func (c *manualCreditClient) startReading(stream uint32) *autoCreditClient {
-	r := &autoCreditClient{manualCreditClient: c, windowLeft: map[uint32]int{0: int(connSendWindow(c.server))}, uncredited: map[uint32]int{}, unreadStreams: map[uint32]bool{}}
+	r := &autoCreditClient{
+		manualCreditClient: c, windowLeft: map[uint32]int{0: int(connSendWindow(c.server))},
+		uncredited: map[uint32]int{}, unreadStreams: map[uint32]bool{},
+	}
 	for id := c.nextID; id < c.nextID+200; id += 2 {
 		r.windowLeft[id] = int(stream)
 	}
@@ -216,41 +226,46 @@ func TestRequestsContinueDespiteStalledStreams(t *testing.T) {
 	if testing.Short() {
 		each /= 4
 	}
-	for _, of := range []struct{ stalled, nonReading, response int }{{10, 0, 2000}, {10, 0, 100_000}, {80, 0, 2000}, {0, 8, 10_000}, {10, 1, 5000}} {
-		t.Run(fmt.Sprintf("%d, and %d that only ask; answers of %d bytes", of.stalled, of.nonReading, of.response), func(t *testing.T) {
-			c := newManualCreditClient(t, stream, connection)
-			testutil.WaitFor(t, "the server knows the window", func() bool { return connSendWindow(c.server) > connection-defaultWindow })
-			c.startStalledDownloads(of.stalled)
-			r := c.startReading(stream)
-			left, got := map[uint32]int{}, map[uint32]int{} // answers, bytes of the one that is coming
-			sendByte := func(id uint32) { c.must(c.fr.WriteData(id, false, []byte("?"))) }
-			for range of.nonReading {
-				id := c.sendRequest(fmt.Sprint("/talk/", of.response))
-				r.unreadStreams[id] = true
-				sendByte(id)
-			}
-			for range clients {
-				id := c.sendRequest(fmt.Sprint("/talk/", of.response))
-				left[id] = each / of.response
-				sendByte(id)
-			}
-			for len(left) > 0 {
-				f := r.nextDataFrame(fmt.Sprintf("an answer; to come: %v", left))
-				id := f.StreamID
-				if got[id] += int(f.Length); got[id] < of.response {
-					continue
+	for _, of := range []struct{ stalled, nonReading, response int }{
+		{10, 0, 2000}, {10, 0, 100_000}, {80, 0, 2000}, {0, 8, 10_000}, {10, 1, 5000},
+	} {
+		t.Run(fmt.Sprintf("%d, and %d that only ask; answers of %d bytes", of.stalled, of.nonReading, of.response),
+			func(t *testing.T) {
+				c := newManualCreditClient(t, stream, connection)
+				testutil.WaitFor(t, "the server knows the window", func() bool {
+					return connSendWindow(c.server) > connection-defaultWindow
+				})
+				c.startStalledDownloads(of.stalled)
+				r := c.startReading(stream)
+				left, got := map[uint32]int{}, map[uint32]int{} // answers, bytes of the one that is coming
+				sendByte := func(id uint32) { c.must(c.fr.WriteData(id, false, []byte("?"))) }
+				for range of.nonReading {
+					id := c.sendRequest(fmt.Sprint("/talk/", of.response))
+					r.unreadStreams[id] = true
+					sendByte(id)
 				}
-				got[id] = 0
-				if left[id] == 1 {
-					delete(left, id)
-					continue
+				for range clients {
+					id := c.sendRequest(fmt.Sprint("/talk/", of.response))
+					left[id] = each / of.response
+					sendByte(id)
 				}
-				if !r.unreadStreams[id] {
-					left[id]--
+				for len(left) > 0 {
+					f := r.nextDataFrame(fmt.Sprintf("an answer; to come: %v", left))
+					id := f.StreamID
+					if got[id] += int(f.Length); got[id] < of.response {
+						continue
+					}
+					got[id] = 0
+					if left[id] == 1 {
+						delete(left, id)
+						continue
+					}
+					if !r.unreadStreams[id] {
+						left[id]--
+					}
+					sendByte(id)
 				}
-				sendByte(id)
-			}
-		})
+			})
 	}
 }
 

@@ -20,7 +20,8 @@ func (c *Conn) ShedStream() bool {
 	victimStalled := false
 	c.forEachBusyStream(func(s *Stream, slow bool) {
 		switch {
-		case victim == nil, slow && !victimStalled, slow && s.id < victim.id, !slow && !victimStalled && s.id > victim.id:
+		case victim == nil, slow && !victimStalled, slow && s.id < victim.id,
+			!slow && !victimStalled && s.id > victim.id:
 			victim, victimStalled = s, slow
 		}
 	})

@@ -32,7 +32,8 @@ func TestMaxStreamsDrainsConnection(t *testing.T) {
 		_ = fr.WriteSettings()
 		next := uint32(1)
 		sendRequest := func() {
-			if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: next, EndHeaders: true, EndStream: true, BlockFragment: getRequestHeaderBlock(t)}); err != nil {
+			if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: next, EndHeaders: true, EndStream: true,
+				BlockFragment: getRequestHeaderBlock(t)}); err != nil {
 				t.Fatal(err)
 			}
 			next += 2
@@ -98,7 +99,10 @@ func TestMaxStreamsDrainsConnection(t *testing.T) {
 func getRequestHeaderBlock(t *testing.T) []byte {
 	t.Helper()
 	var b []byte
-	for _, f := range []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":authority", Value: "a"}, {Name: ":path", Value: "/"}} {
+	for _, f := range []hpack.HeaderField{
+		{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":authority", Value: "a"},
+		{Name: ":path", Value: "/"},
+	} {
 		b = append(b, 0, byte(len(f.Name)))
 		b = append(b, f.Name...)
 		b = append(b, byte(len(f.Value)))

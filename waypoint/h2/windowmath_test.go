@@ -16,10 +16,22 @@ const (
 
 func TestWindowShareMarks(t *testing.T) {
 	for _, want := range []windowShare{
-		{maxConnWindow: 64 * kib, reserveMark: 8 * kib, fairMark: 16 * kib, pageMark: 16 * kib, strictMark: 4 * kib, pageQuota: kib, smallQuota: kib},
-		{maxConnWindow: mib - 64, reserveMark: 131064, fairMark: 262128, pageMark: 262128, strictMark: 65532, pageQuota: 16383, smallQuota: 2621},
-		{maxConnWindow: mib, reserveMark: 511 * kib, fairMark: 256 * kib, pageMark: 256 * kib, strictMark: 64 * kib, pageQuota: 16 * kib, smallQuota: 2621},
-		{maxConnWindow: 16 * mib, reserveMark: 8*mib - kib, fairMark: 2796202, pageMark: 512 * kib, strictMark: 128 * kib, pageQuota: 256 * kib, smallQuota: 5242},
+		{
+			maxConnWindow: 64 * kib, reserveMark: 8 * kib, fairMark: 16 * kib, pageMark: 16 * kib, strictMark: 4 * kib,
+			pageQuota: kib, smallQuota: kib,
+		},
+		{
+			maxConnWindow: mib - 64, reserveMark: 131064, fairMark: 262128, pageMark: 262128, strictMark: 65532,
+			pageQuota: 16383, smallQuota: 2621,
+		},
+		{
+			maxConnWindow: mib, reserveMark: 511 * kib, fairMark: 256 * kib, pageMark: 256 * kib, strictMark: 64 * kib,
+			pageQuota: 16 * kib, smallQuota: 2621,
+		},
+		{
+			maxConnWindow: 16 * mib, reserveMark: 8*mib - kib, fairMark: 2796202, pageMark: 512 * kib,
+			strictMark: 128 * kib, pageQuota: 256 * kib, smallQuota: 5242,
+		},
 	} {
 		var got windowShare
 		got.updateMarks(want.maxConnWindow)
@@ -44,8 +56,14 @@ func TestSendAllowance(t *testing.T) {
 		{name: "… unless it has had credit", left: 13*mib - 1, sent: mib, credited: true, want: 5*mib + kib - 1},
 		{name: "… to the byte", left: 11 * mib, sent: 2 * mib, want: kib},
 		{name: "a frame above the reserve", left: 8*mib + 31*kib, credited: true, want: 32 * kib},
-		{name: "less: no more than it leaves above the last line", left: 8*mib + 31*kib - 1, credited: true, want: 8*mib + 31*kib - 1 - last},
-		{name: "… what is under way counts", left: 5 * mib, sent: 2 * mib, read: mib, credited: true, want: 4*mib - last},
+		{
+			name: "less: no more than it leaves above the last line", left: 8*mib + 31*kib - 1, credited: true,
+			want: 8*mib + 31*kib - 1 - last,
+		},
+		{
+			name: "… what is under way counts", left: 5 * mib, sent: 2 * mib, read: mib, credited: true,
+			want: 4*mib - last,
+		},
 		{name: "below it: a page", left: mib, sent: 100 * kib, read: 50 * kib, want: 206 * kib},
 		{name: "… down to the next line", left: 600 * kib, want: 88 * kib},
 		{name: "below that: a small message", left: 500 * kib, sent: 9000, read: 8000, want: 4242},
@@ -92,7 +110,8 @@ func TestInferPeerReads(t *testing.T) {
 			s.dataFramesReceived.Add(1)
 		}
 		if s.inferPeerReads(); s.send.peerReadBytes != step.read || s.send.peakWindow != step.most {
-			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.peerReadBytes, s.send.peakWindow, step.read, step.most)
+			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.peerReadBytes, s.send.peakWindow,
+				step.read, step.most)
 		}
 	}
 	if !s.send.creditReceived {
@@ -116,7 +135,8 @@ func TestBudgetScalesWindows(t *testing.T) {
 		if got := b.initialWindow(64*kib, true); got != c.window || upTo != c.upTo || usual != (c.window == 64*kib) {
 			t.Errorf("%d requests: windows of %d up to %d, usual %v", c.requests, got, upTo, usual)
 		}
-		if large, small := b.initialWindow(mib, false), b.initialWindow(100, false); usual != (large == mib) || small != 100 {
+		if large, small := b.initialWindow(mib, false),
+			b.initialWindow(100, false); usual != (large == mib) || small != 100 {
 			t.Errorf("%d requests: options of 1 MiB and 100 bytes become %d and %d", c.requests, large, small)
 		}
 		if b.reserveGrowth(c.growth+1) || !b.reserveGrowth(c.growth) || b.Grown() != c.growth {
@@ -130,7 +150,8 @@ func TestBudgetScalesWindows(t *testing.T) {
 func TestTunnelCountScalesWindows(t *testing.T) {
 	b := NewBudget(mib)
 	for _, c := range []struct{ tunnels, window int64 }{
-		{1, mib}, {0, mib}, {8, mib}, {9, 32 * kib}, {16, 32 * kib}, {17, 16 * kib}, {8, 16 * kib}, {7, 32 * kib}, {4, 32 * kib}, {3, mib}, {0, mib},
+		{1, mib}, {0, mib}, {8, mib}, {9, 32 * kib}, {16, 32 * kib}, {17, 16 * kib}, {8, 16 * kib}, {7, 32 * kib},
+		{4, 32 * kib}, {3, mib}, {0, mib},
 		{128, 4 * kib}, {129, 2 * kib}, {1000, 2 * kib}, {64, 2 * kib}, {63, 4 * kib},
 	} {
 		for b.tunnelCount.Load() < c.tunnels {
@@ -175,7 +196,8 @@ func TestWindowTargetForHighRTT(t *testing.T) {
 		{now: 110, read: 900, want: 4000, since: 110},
 	} {
 		w := recvWindow{size: 1000, sampleStart: 100, sampleBytes: c.read}
-		if got := w.targetForHighRTT(c.now, rtt); got != c.want || w.sampleStart != c.since || w.sampleBytes != c.readAfter {
+		if got := w.targetForHighRTT(c.now, rtt); got != c.want || w.sampleStart != c.since ||
+			w.sampleBytes != c.readAfter {
 			t.Errorf("%+v: wants %d, %+v", c, got, w)
 		}
 	}
@@ -196,7 +218,8 @@ func TestWindowTargetForLowRTT(t *testing.T) {
 		{now: 109, read: 500, first: true, since: 109},
 	} {
 		w := recvWindow{size: 1000, sampleStart: 100, sampleBytes: c.read, sampledBefore: !c.first}
-		if got := w.targetForLowRTT(c.now, rtt, c.queued); got != c.want || w.sampleStart != c.since || !w.sampledBefore || (w.sampleBytes == 0) != (c.since == c.now) {
+		if got := w.targetForLowRTT(c.now, rtt, c.queued); got != c.want || w.sampleStart != c.since ||
+			!w.sampledBefore || (w.sampleBytes == 0) != (c.since == c.now) {
 			t.Errorf("%+v: wants %d, %+v", c, got, w)
 		}
 	}

@@ -83,7 +83,8 @@ func TestUnusedWorkersExit(t *testing.T) {
 			time.Sleep(trimInterval + 2*time.Millisecond)
 			w.mu.Lock()
 			if len(w.idle) != step.idle || w.trimScheduled != (step.idle > 0) {
-				t.Errorf("step %d: %d workers wait, want %d; they are looked after: %v", i, len(w.idle), step.idle, w.trimScheduled)
+				t.Errorf("step %d: %d workers wait, want %d; they are looked after: %v", i, len(w.idle), step.idle,
+					w.trimScheduled)
 			}
 			w.mu.Unlock()
 		}

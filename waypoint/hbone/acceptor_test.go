@@ -61,7 +61,8 @@ func withTestPort(t *testing.T, set func(*testPort), f func(*testPort)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &testPort{t: t, acceptResults: make(chan any), closed: make(chan struct{}), serveErr: make(chan error, 1)}
 		p.Acceptor = &Acceptor{
-			TLSConfig: func() (*tls.Config, error) { return cfg, nil }, H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.New(slog.DiscardHandler),
+			TLSConfig: func() (*tls.Config, error) { return cfg, nil },
+			H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.New(slog.DiscardHandler),
 			Limit: &ConnLimit{Max: 100}, PendingConns: &PendingConnLimiter{Max: 100},
 			Handler: func(s *h2.Stream, _ *Conn) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
@@ -81,8 +82,10 @@ func withTestPort(t *testing.T, set func(*testPort), f func(*testPort)) {
 		if err := <-p.serveErr; err != nil {
 			t.Error(err)
 		}
-		if n := p.PendingConns; p.Stats.Active.Load() != 0 || len(p.Conns()) != 0 || p.Limit.open.Load() != 0 || n.count != 0 || len(n.clients) != 0 {
-			t.Errorf("left: %d active, %d known, %d in the limit, %d newcomers of %d clients", p.Stats.Active.Load(), len(p.Conns()), p.Limit.open.Load(), n.count, len(n.clients))
+		if n := p.PendingConns; p.Stats.Active.Load() != 0 || len(p.Conns()) != 0 || p.Limit.open.Load() != 0 ||
+			n.count != 0 || len(n.clients) != 0 {
+			t.Errorf("left: %d active, %d known, %d in the limit, %d newcomers of %d clients", p.Stats.Active.Load(),
+				len(p.Conns()), p.Limit.open.Load(), n.count, len(n.clients))
 		}
 	})
 }
@@ -162,12 +165,14 @@ func TestAcceptorTracksConnections(t *testing.T) {
 		p.mustOpenTunnel(first)
 		p.mustOpenTunnel(first)
 		tunnel := p.mustOpenTunnel(second)
-		if p.ActiveStreams() != 3 || p.Stats.Active.Load() != 2 || p.Stats.Accepted.Load() != 2 || p.Stats.HandshakeFailed.Load() != 0 {
+		if p.ActiveStreams() != 3 || p.Stats.Active.Load() != 2 || p.Stats.Accepted.Load() != 2 ||
+			p.Stats.HandshakeFailed.Load() != 0 {
 			p.t.Errorf("%d streams on %d connections", p.ActiveStreams(), p.Stats.Active.Load())
 		}
 		first.Close(nil)
 		time.Sleep(time.Minute)
-		if conns := p.Conns(); len(conns) != 1 || conns[0].ID != 2 || conns[0].H2().ActiveStreams() != 1 || p.Stats.Active.Load() != 1 {
+		if conns := p.Conns(); len(conns) != 1 || conns[0].ID != 2 || conns[0].H2().ActiveStreams() != 1 ||
+			p.Stats.Active.Load() != 1 {
 			p.t.Errorf("%d connections after one has ended", len(conns))
 		}
 		p.Acceptor.Close()
@@ -179,7 +184,9 @@ func TestAcceptorTracksConnections(t *testing.T) {
 
 func TestFailedHandshakesAreReported(t *testing.T) {
 	failed := func(p *testPort) {
-		p.OnHandshakeError = func(from net.Addr, err error) { p.recordEvent(from, " ", errors.Is(err, context.DeadlineExceeded)) }
+		p.OnHandshakeError = func(from net.Addr, err error) {
+			p.recordEvent(from, " ", errors.Is(err, context.DeadlineExceeded))
+		}
 		p.OnOpen = func(*Conn) { p.recordEvent("opened") }
 	}
 	check := func(p *testPort, c net.Conn, events ...string) {
@@ -241,7 +248,8 @@ func TestLimitCountsFromAcceptToClose(t *testing.T) {
 	withTestPort(t, func(p *testPort) { p.Limit.Max = 2 }, func(p *testPort) {
 		for round := range uint64(2) {
 			first, second := p.dial("10.0.0.1"), p.dial("10.0.0.1")
-			if isClosed(first) || isClosed(second) || !isClosed(p.dial("10.0.0.1")) || p.Limit.Rejected.Load() != round+1 || p.Stats.Accepted.Load() != 2*round+2 {
+			if isClosed(first) || isClosed(second) || !isClosed(p.dial("10.0.0.1")) ||
+				p.Limit.Rejected.Load() != round+1 || p.Stats.Accepted.Load() != 2*round+2 {
 				p.t.Errorf("round %d: %d accepted, %d refused", round, p.Stats.Accepted.Load(), p.Limit.Rejected.Load())
 			}
 			_, _ = first.Close(), second.Close()
@@ -274,7 +282,8 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 				}
 			}
 			if !slices.Equal(closed, c.closed) || p.PendingConns.Evicted.Load() != uint64(len(closed)) {
-				p.t.Errorf("%s: %d were closed and %d counted, want %d", c.name, closed, p.PendingConns.Evicted.Load(), c.closed)
+				p.t.Errorf("%s: %d were closed and %d counted, want %d", c.name, closed,
+					p.PendingConns.Evicted.Load(), c.closed)
 			}
 		})
 	}

@@ -40,11 +40,27 @@ func TestTunnelDeadlines(t *testing.T) {
 		{name: "for reading", reset: 5, set: func(c net.Conn) error { return c.SetReadDeadline(in(5)) }},
 		{name: "for writing", reset: 5, set: func(c net.Conn) error { return c.SetWriteDeadline(in(5)) }},
 		{name: "now", reset: 0, set: func(c net.Conn) error { return c.SetDeadline(in(0)) }},
-		{name: "moved", reset: 9, set: func(c net.Conn) error { return errors.Join(c.SetDeadline(in(5)), c.SetDeadline(in(9))) }},
-		{name: "taken back", reset: -1, set: func(c net.Conn) error { return errors.Join(c.SetDeadline(in(5)), c.SetDeadline(time.Time{})) }},
-		{name: "as TLS ends its side", reset: -1, noWrite: true, set: func(c net.Conn) error { return errors.Join(c.SetWriteDeadline(in(5)), c.SetWriteDeadline(in(0))) }},
-		{name: "… taken back", reset: -1, set: func(c net.Conn) error { return errors.Join(c.SetWriteDeadline(in(0)), c.SetWriteDeadline(time.Time{})) }},
-		{name: "Reset of TLS in it", reset: 0, set: func(c net.Conn) error { TLSClient(c, &tls.Config{}).Reset(message.Cancel); return nil }},
+		{
+			name: "moved", reset: 9,
+			set: func(c net.Conn) error { return errors.Join(c.SetDeadline(in(5)), c.SetDeadline(in(9))) },
+		},
+		{
+			name: "taken back", reset: -1,
+			set: func(c net.Conn) error { return errors.Join(c.SetDeadline(in(5)), c.SetDeadline(time.Time{})) },
+		},
+		{
+			name: "as TLS ends its side", reset: -1, noWrite: true,
+			set: func(c net.Conn) error { return errors.Join(c.SetWriteDeadline(in(5)), c.SetWriteDeadline(in(0))) },
+		},
+		{
+			name: "… taken back", reset: -1, set: func(c net.Conn) error {
+				return errors.Join(c.SetWriteDeadline(in(0)), c.SetWriteDeadline(time.Time{}))
+			},
+		},
+		{
+			name: "Reset of TLS in it", reset: 0,
+			set: func(c net.Conn) error { TLSClient(c, &tls.Config{}).Reset(message.Cancel); return nil },
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			tunnel := &resetTimingConn{startTime: time.Now()}
@@ -56,7 +72,8 @@ func TestTunnelDeadlines(t *testing.T) {
 			if c.reset == 0 && tunnel.resetAfter.Load() != 0 {
 				t.Errorf("%s: not reset at once", c.name)
 			}
-			if n, err := conn.Write([]byte("x")); errors.Is(err, os.ErrDeadlineExceeded) != c.noWrite || (n == 0) != c.noWrite {
+			if n, err := conn.Write([]byte("x")); errors.Is(err, os.ErrDeadlineExceeded) != c.noWrite ||
+				(n == 0) != c.noWrite {
 				t.Errorf("%s: wrote %d, %v", c.name, n, err)
 			}
 			if time.Sleep(time.Hour); tunnel.resetAfter.Load() != c.reset {
@@ -109,7 +126,8 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 	}
 	local, _ := net.Pipe()
 	c := TLSClient(local, &tls.Config{})
-	if !c.Readable() || c.SupportsBulk() || c.RoundTrip() != 0 || c.NetConn() != local || NetConn(c) != net.Conn(c) || LocalAddr(&resetTimingConn{}).IsValid() {
+	if !c.Readable() || c.SupportsBulk() || c.RoundTrip() != 0 || c.NetConn() != local || NetConn(c) != net.Conn(c) ||
+		LocalAddr(&resetTimingConn{}).IsValid() {
 		t.Error("TLS over a pipe is taken for TLS over TCP")
 	}
 }

@@ -50,18 +50,26 @@ func TestConnectHandlesResponses(t *testing.T) {
 		{name: "by any 2xx, after informational answers", statuses: []int{100, 103, 299}, want: "<nil>"},
 		{name: "asked for with POST", post: true, statuses: []int{200}, want: "<nil>"},
 		{name: "refused", statuses: []int{300}, want: "CONNECT failed with status 300"},
-		{name: "granted and closed", statuses: []int{200}, end: true, want: "peer accepted CONNECT but closed the tunnel immediately"},
+		{
+			name: "granted and closed", statuses: []int{200}, end: true,
+			want: "peer accepted CONNECT but closed the tunnel immediately",
+		},
 		{name: "reset", end: true, want: "reset by the peer (code 2)"},
 		{name: "no answer", want: "no response to CONNECT: context deadline exceeded"},
 	} {
-		for name, connectFunc := range map[string]func(context.Context, *h2.Stream, string, []header.Field, bool) (message.Conn, error){"Connect": Connect, "ConnectTold": ConnectWithPeerInfo} {
+		for name, connectFunc := range map[string]func(
+			context.Context, *h2.Stream, string, []header.Field, bool,
+		) (message.Conn, error){"Connect": Connect, "ConnectTold": ConnectWithPeerInfo} {
 			t.Run(name+"/"+c.name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					client, s := openStreamToHandler(t, nil, func(s *h2.Stream) {
 						var h message.Head
 						end, err := s.ReadHead(&h)
-						want := map[bool]string{false: "CONNECT  a:1  v false <nil>", true: "POST http a:1 / v false <nil>"}[c.post]
-						if got := fmt.Sprintf("%s %s %s %s %s %v %v", h.Method, h.Scheme, h.Authority, h.Path, h.Fields.Value(header.Baggage), end, err); got != want {
+						want := map[bool]string{
+							false: "CONNECT  a:1  v false <nil>", true: "POST http a:1 / v false <nil>",
+						}[c.post]
+						if got := fmt.Sprintf("%s %s %s %s %s %v %v", h.Method, h.Scheme, h.Authority, h.Path,
+							h.Fields.Value(header.Baggage), end, err); got != want {
 							t.Errorf("asked %q, want %q", got, want)
 						}
 						for _, status := range c.statuses {
@@ -75,7 +83,8 @@ func TestConnectHandlesResponses(t *testing.T) {
 					defer cancel()
 					conn, err := connectFunc(ctx, s, "a:1", []header.Field{{Name: "baggage", Value: "v"}}, c.post)
 					time.Sleep(time.Minute) // a tunnel outlives the time that it had to come about
-					if fmt.Sprint(err) != c.want || (conn != nil) != (err == nil) || (client.ActiveStreams() == 1) != (err == nil) || PeerInfoOf(conn) != nil {
+					if fmt.Sprint(err) != c.want || (conn != nil) != (err == nil) ||
+						(client.ActiveStreams() == 1) != (err == nil) || PeerInfoOf(conn) != nil {
 						t.Errorf("%v, want %s; %d streams are open", err, c.want, client.ActiveStreams())
 					}
 				})
@@ -115,7 +124,8 @@ func TestPeerInfoIdentityNeedsOneURI(t *testing.T) {
 				_ = s.Await()
 			})
 			conn, err := ConnectWithPeerInfo(t.Context(), s, "a:1", nil, false)
-			if info := PeerInfoOf(conn); err != nil || info == nil || *info != (PeerInfo{Baggage: "v", Identity: c.want}) {
+			if info := PeerInfoOf(conn); err != nil || info == nil ||
+				*info != (PeerInfo{Baggage: "v", Identity: c.want}) {
 				t.Errorf("%v: %+v, %v", c.uris, info, err)
 			}
 		})

@@ -38,7 +38,8 @@ func TestBlockAndItsFramingAreOneFrame(t *testing.T) {
 			}
 			long <- len(b.Bytes())
 			_ = s.WriteHead(&message.Head{Status: 200}, false)
-			if err := s.Tunnel().(message.FramedWriter).WriteFramed([]byte("4000\r\n"), b.Bytes(), b, []byte("\r\n")); err != nil {
+			if err := s.Tunnel().(message.FramedWriter).WriteFramed([]byte("4000\r\n"), b.Bytes(), b,
+				[]byte("\r\n")); err != nil {
 				t.Error(err)
 			}
 			_ = s.CloseWrite(nil)
@@ -54,7 +55,8 @@ func TestBlockAndItsFramingAreOneFrame(t *testing.T) {
 		_, _ = io.WriteString(client, http2.ClientPreface)
 		f := http2.NewFramer(client, client)
 		f.SetMaxReadFrameSize(1 << 20)
-		_ = f.WriteSettings(http2.Setting{ID: http2.SettingMaxFrameSize, Val: longest}, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20})
+		_ = f.WriteSettings(http2.Setting{ID: http2.SettingMaxFrameSize, Val: longest},
+			http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20})
 		_ = f.WriteWindowUpdate(0, 1<<20)
 		_ = f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: head.Bytes(), EndHeaders: true})
 		for range 3 {
@@ -82,7 +84,8 @@ func TestBlockAndItsFramingAreOneFrame(t *testing.T) {
 		if all > int(longest) {
 			frames = []int{int(longest), all - int(longest)}
 		}
-		if want := slices.Concat([]byte("4000\r\n"), body, []byte("\r\n")); !bytes.Equal(got, want) || !slices.Equal(sizes, frames) {
+		if want := slices.Concat([]byte("4000\r\n"), body, []byte("\r\n")); !bytes.Equal(got, want) ||
+			!slices.Equal(sizes, frames) {
 			t.Errorf("frames of %d bytes, want %d; %d bytes in all", sizes, frames, len(got))
 		}
 	}

@@ -24,7 +24,9 @@ func newTestCertificate() tls.Certificate {
 }
 
 // serve runs an acceptor whose streams handler answers.
-func startAcceptor(t *testing.T, handler func(*h2.Stream, *message.Head), settings ...func(*hbone.Acceptor)) (addr string, a *hbone.Acceptor) {
+func startAcceptor(
+	t *testing.T, handler func(*h2.Stream, *message.Head), settings ...func(*hbone.Acceptor),
+) (addr string, a *hbone.Acceptor) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -32,7 +34,8 @@ func startAcceptor(t *testing.T, handler func(*h2.Stream, *message.Head), settin
 	}
 	cfg := &tls.Config{Certificates: []tls.Certificate{newTestCertificate()}, NextProtos: []string{"h2"}}
 	a = &hbone.Acceptor{
-		TLSConfig: func() (*tls.Config, error) { return cfg, nil }, H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.Default(),
+		TLSConfig: func() (*tls.Config, error) { return cfg, nil },
+		H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.Default(),
 		Handler: func(s *h2.Stream, _ *hbone.Conn) {
 			var h message.Head
 			if _, err := s.ReadHead(&h); err == nil {
@@ -171,7 +174,8 @@ func TestTLSInsideATunnel(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
-	if err := tls.Client(hbone.NetConn(silent), &tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx); err == nil {
+	if err := tls.Client(hbone.NetConn(silent),
+		&tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx); err == nil {
 		t.Error("a handshake with nobody succeeded")
 	}
 }
@@ -206,7 +210,9 @@ func TestPeerInfoOfTLSInsideTunnel(t *testing.T) {
 
 // One connection more than there may be is closed at once; when another ends there is room again.
 func TestConnLimitRejectsExtraConnection(t *testing.T) {
-	addr, a := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) { a.Limit = &hbone.ConnLimit{Max: 1} })
+	addr, a := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) {
+		a.Limit = &hbone.ConnLimit{Max: 1}
+	})
 	first := dialHTTP2(t, addr)
 	if _, err := openTunnel(t, first, "10.0.0.1:80"); err != nil {
 		t.Fatal(err)
@@ -329,7 +335,9 @@ func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 // Whoever gives memory back to the system hears of tunnels whose client has gone.
 func TestOnParkedCountsAbandonedTunnels(t *testing.T) {
 	free := make(chan int, 10)
-	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) { a.OnParked = func(n int) { free <- n } })
+	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) {
+		a.OnParked = func(n int) { free <- n }
+	})
 	c := dialHTTP2(t, addr)
 	for range 3 {
 		if _, err := openTunnel(t, c, "10.0.0.1:80"); err != nil {

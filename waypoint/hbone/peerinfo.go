@@ -17,7 +17,9 @@ type PeerInfo struct {
 }
 
 // ConnectTold is [Connect], and keeps what the answer told for [ToldOf].
-func ConnectWithPeerInfo(ctx context.Context, s *h2.Stream, authority string, headers []header.Field, usePost bool) (message.Conn, error) {
+func ConnectWithPeerInfo(
+	ctx context.Context, s *h2.Stream, authority string, headers []header.Field, usePost bool,
+) (message.Conn, error) {
 	var head message.Head
 	conn, err := sendConnect(ctx, s, &head, authority, headers, usePost)
 	if baggage := head.Fields.Value(header.Baggage); err == nil && baggage != "" {
@@ -29,7 +31,8 @@ func ConnectWithPeerInfo(ctx context.Context, s *h2.Stream, authority string, he
 // identityOf is the peer's on a TLS connection, else empty.
 func peerIdentity(transport any) string {
 	conn, _ := transport.(message.Conn)
-	if state := TLSState(conn); state != nil && len(state.PeerCertificates) > 0 && len(state.PeerCertificates[0].URIs) == 1 {
+	if state := TLSState(conn); state != nil && len(state.PeerCertificates) > 0 &&
+		len(state.PeerCertificates[0].URIs) == 1 {
 		return state.PeerCertificates[0].URIs[0].String()
 	}
 	return ""

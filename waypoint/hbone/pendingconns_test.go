@@ -18,7 +18,8 @@ import (
 func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 	t.Parallel()
 	limiter := &hbone.PendingConnLimiter{Max: 10}
-	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) { a.PendingConns = limiter })
+	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) },
+		func(a *hbone.Acceptor) { a.PendingConns = limiter })
 	from := func(ip string) net.Conn {
 		t.Helper()
 		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(ip)}}).DialContext(t.Context(), "tcp", addr)
@@ -46,7 +47,8 @@ func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 	for i := range 20 {
 		flood = append(flood, from("127.0.0.3"))
 		// From the eighth on, each takes the place of another one. So they come in this order.
-		for end := time.Now().Add(5 * time.Second); int(limiter.Evicted.Load()) < i-6 && time.Now().Before(end); { //nolint:gosec // a few
+		for end := time.Now().Add(5 * time.Second); int(limiter.Evicted.Load()) < i-6 &&
+			time.Now().Before(end); { //nolint:gosec // a few
 			time.Sleep(time.Millisecond)
 		}
 	}

@@ -144,7 +144,8 @@ func TestRelayedBlocksArriveIntact(t *testing.T) {
 		})
 	}
 	all.Wait()
-	for end := time.Now().Add(5 * time.Second); budget.Queued() != 0 || budget.Grown() != 0; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(5 * time.Second); budget.Queued() != 0 ||
+		budget.Grown() != 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("left in the budget: %d queued, %d grown", budget.Queued(), budget.Grown())
 		}

@@ -136,7 +136,9 @@ func (s *socket) minRTT() time.Duration {
 	}
 	var info *unix.TCPInfo
 	var sockErr error
-	err := s.in.raw.Control(func(fd uintptr) { info, sockErr = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) })
+	err := s.in.raw.Control(func(fd uintptr) {
+		info, sockErr = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+	})
 	if err != nil || sockErr != nil || info.Min_rtt == math.MaxUint32 { // it has not measured any
 		return 0
 	}

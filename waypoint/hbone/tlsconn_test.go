@@ -15,7 +15,9 @@ import (
 )
 
 func newServerTLSConfig() *tls.Config {
-	return &tls.Config{Certificates: []tls.Certificate{testpki.SelfSigned(x509.Certificate{}).TLS()}, MinVersion: tls.VersionTLS13}
+	return &tls.Config{
+		Certificates: []tls.Certificate{testpki.SelfSigned(x509.Certificate{}).TLS()}, MinVersion: tls.VersionTLS13,
+	}
 }
 
 // tlsPair is a TLS connection over real sockets.
@@ -30,7 +32,9 @@ func newTLSPair(t *testing.T) (server, client *TLSConn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	client = TLSClient(raw, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13}) //nolint:gosec // whom it talks to is not the question
+	client = TLSClient(raw, &tls.Config{
+		InsecureSkipVerify: true, MinVersion: tls.VersionTLS13,
+	}) //nolint:gosec // whom it talks to is not the question
 	accepted, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
@@ -51,7 +55,10 @@ func newTLSPair(t *testing.T) (server, client *TLSConn) {
 // What is written arrives whole and in order, whatever the sizes, in both directions at once.
 func TestRecordsArriveInOrder(t *testing.T) {
 	server, client := newTLSPair(t)
-	sizes := []int{1, maxRecordSize, maxRecordSize + 1, 3 * maxRecordSize, maxBatchSize - 1, maxBatchSize, maxBatchSize + 1, 5*maxBatchSize + 7, 10}
+	sizes := []int{
+		1, maxRecordSize, maxRecordSize + 1, 3 * maxRecordSize, maxBatchSize - 1, maxBatchSize, maxBatchSize + 1,
+		5*maxBatchSize + 7, 10,
+	}
 	var want bytes.Buffer
 	for i, n := range sizes {
 		want.Write(bytes.Repeat([]byte{byte('a' + i)}, n))
@@ -138,7 +145,8 @@ func TestNetConnIsTheSocket(t *testing.T) {
 	}
 	c := FromNetConn(client)
 	c.Reset(0)
-	if _, err := server.Read(make([]byte, 1)); err == nil || err == io.EOF { //nolint:errorlint // io.EOF is what it must not be
+	if _, err := server.Read(make([]byte, 1)); err == nil ||
+		err == io.EOF { //nolint:errorlint // io.EOF is what it must not be
 		t.Errorf("after a reset the peer reads %v", err)
 	}
 }
@@ -152,7 +160,8 @@ func TestRecordBatcherFlushPoints(t *testing.T) {
 		do            string
 		size, arrives int
 	}{
-		{"", 1, 1}, {"hold", 10, 0}, {"", maxBatchSize - 11, 0}, {"", 1, maxBatchSize}, {"", 5, 0}, {"flush", 1, 6}, {"flush", 2, 2},
+		{"", 1, 1}, {"hold", 10, 0}, {"", maxBatchSize - 11, 0}, {"", 1, maxBatchSize}, {"", 5, 0}, {"flush", 1, 6},
+		{"flush", 2, 2},
 	} {
 		got := make(chan []byte, 1)
 		go func() {
@@ -171,7 +180,8 @@ func TestRecordBatcherFlushPoints(t *testing.T) {
 			t.Fatal(i, n, err)
 		}
 		if b := <-got; len(b) != step.arrives || (c.buf == nil) != (step.arrives > 0) || c.flushing.Load() {
-			t.Fatalf("step %d: %d bytes have arrived, want %d; some are held: %v", i, len(b), step.arrives, c.buf != nil)
+			t.Fatalf("step %d: %d bytes have arrived, want %d; some are held: %v", i, len(b),
+				step.arrives, c.buf != nil)
 		}
 	}
 }
@@ -201,7 +211,8 @@ func TestFlushErrorIsSticky(t *testing.T) {
 
 func TestWriteBuffers(t *testing.T) {
 	server, client := newTLSPair(t)
-	if n, err := server.WriteBuffers([][]byte{[]byte("one, "), []byte("two")}); n != 8 || err != nil || !server.SupportsBulk() {
+	if n, err := server.WriteBuffers([][]byte{[]byte("one, "), []byte("two")}); n != 8 || err != nil ||
+		!server.SupportsBulk() {
 		t.Error(n, err)
 	}
 	_ = server.Close()

@@ -145,7 +145,8 @@ func hashName(name string) uint8 {
 		return uint8(n) //nolint:gosec // below 4
 	}
 	tail := uint32(name[n-1]) | uint32(name[n-2])<<8 | uint32(name[n-3])<<16 | uint32(name[n-4])<<24
-	return uint8((tail + uint32(n)) * 0x9e3779b1 >> 24) //nolint:gosec // a hash takes what there is; the multiplier is Fibonacci's
+	return uint8((tail +
+		uint32(n)) * 0x9e3779b1 >> 24) //nolint:gosec // a hash takes what there is; the multiplier is Fibonacci's
 }
 
 // Lookup returns the ID of a lower-case name, or [Other].

@@ -74,7 +74,8 @@ func TestFieldsMatchesSliceModel(t *testing.T) {
 				for i := range len(values) + 1 {
 					v, ok := f.Nth(name, i)
 					if ok != (i < len(values)) || ok && v != values[i] {
-						t.Fatalf("round %d, step %d: value %d of %s is %q, %v; want %q", round, step, i, name, v, ok, values)
+						t.Fatalf("round %d, step %d: value %d of %s is %q, %v; want %q", round, step, i,
+							name, v, ok, values)
 					}
 				}
 				id := Lookup(name)
@@ -86,7 +87,8 @@ func TestFieldsMatchesSliceModel(t *testing.T) {
 					first = values[0]
 				}
 				if f.Has(id) != (len(values) > 0) || f.Count(id) != len(values) || f.Value(id) != first {
-					t.Fatalf("round %d, step %d: %s: Has %v, Count %d, Value %q; want %q", round, step, name, f.Has(id), f.Count(id), f.Value(id), values)
+					t.Fatalf("round %d, step %d: %s: Has %v, Count %d, Value %q; want %q", round, step, name, f.Has(id),
+						f.Count(id), f.Value(id), values)
 				}
 			}
 			if f.Len() != len(list) {

@@ -178,7 +178,9 @@ func (h *Recorder) Report(hosts []string) *Report {
 	now := time.Now()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	report := &Report{End: now, StepSeconds: Step.Seconds(), Changes: recent(h.changes, now), Services: map[string]Series{}}
+	report := &Report{
+		End: now, StepSeconds: Step.Seconds(), Changes: recent(h.changes, now), Services: map[string]Series{},
+	}
 	if len(h.services) > 0 {
 		report.End = h.end
 	}

@@ -14,7 +14,9 @@ import (
 const cartChain = "inbound-vip|80|http|cart"
 
 func request(chain string, status int, duration time.Duration) *telemetry.Record {
-	return &telemetry.Record{FilterChain: chain, Protocol: "HTTP/1.1", ResponseCode: status, Duration: telemetry.Took(duration)}
+	return &telemetry.Record{
+		FilterChain: chain, Protocol: "HTTP/1.1", ResponseCode: status, Duration: telemetry.Took(duration),
+	}
 }
 
 func TestPointsSummarizeEachStep(t *testing.T) {

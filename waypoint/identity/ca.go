@@ -57,7 +57,8 @@ func (c *csrSource) requestCertificate(ctx context.Context, csr []byte) (*issued
 	if err != nil {
 		return nil, err
 	}
-	conn, err := grpc.NewClient("passthrough:///"+c.Address, append([]grpc.DialOption{grpc.WithTransportCredentials(creds)}, c.dialOptions...)...)
+	conn, err := grpc.NewClient("passthrough:///"+c.Address,
+		append([]grpc.DialOption{grpc.WithTransportCredentials(creds)}, c.dialOptions...)...)
 	if err != nil {
 		return nil, fmt.Errorf("CA address %q: %w", c.Address, err)
 	}
@@ -65,7 +66,9 @@ func (c *csrSource) requestCertificate(ctx context.Context, csr []byte) (*issued
 	client := securityv1.NewIstioCertificateServiceClient(conn)
 	req := &securityv1.IstioCertificateRequest{Csr: string(csr), ValidityDuration: int64(c.TTL / time.Second)}
 	if c.CertSigner != "" {
-		req.Metadata = &structpb.Struct{Fields: map[string]*structpb.Value{"CertSigner": structpb.NewStringValue(c.CertSigner)}}
+		req.Metadata = &structpb.Struct{
+			Fields: map[string]*structpb.Value{"CertSigner": structpb.NewStringValue(c.CertSigner)},
+		}
 	}
 	for try := 1; ; try++ {
 		resp, err := c.callCA(ctx, client, req)
@@ -81,7 +84,9 @@ func (c *csrSource) requestCertificate(ctx context.Context, csr []byte) (*issued
 	}
 }
 
-func (c *csrSource) callCA(ctx context.Context, client securityv1.IstioCertificateServiceClient, req *securityv1.IstioCertificateRequest) (*securityv1.IstioCertificateResponse, error) {
+func (c *csrSource) callCA(
+	ctx context.Context, client securityv1.IstioCertificateServiceClient, req *securityv1.IstioCertificateRequest,
+) (*securityv1.IstioCertificateResponse, error) {
 	md := metadata.New(c.Headers)
 	if c.ClusterID != "" {
 		md.Set("clusterid", c.ClusterID)
@@ -114,7 +119,8 @@ func (c *csrSource) callCA(ctx context.Context, client securityv1.IstioCertifica
 // splitChain reads the CA's answer: leaf, intermediates…, and as the last element the root bundle.
 func parseCAResponse(chain []string) (*issuedCerts, error) {
 	if len(chain) < 2 {
-		return nil, fmt.Errorf("the CA's response has %d certificate(s); expected the certificate chain followed by the root", len(chain))
+		return nil, fmt.Errorf(
+			"the CA's response has %d certificate(s); expected the certificate chain followed by the root", len(chain))
 	}
 	return &issuedCerts{chain: joinPEM(chain[:len(chain)-1]), root: []byte(chain[len(chain)-1])}, nil
 }
@@ -122,7 +128,8 @@ func parseCAResponse(chain []string) (*issuedCerts, error) {
 // transport returns TLS towards the CA, verified against the root file, or plaintext on port 15010.
 func (c *csrSource) transportCredentials() (credentials.TransportCredentials, error) {
 	if c.port == caPlaintextPort {
-		c.log.Warn("connecting to the CA without TLS, which exposes the service account token; use port 15012", "address", c.Address)
+		c.log.Warn("connecting to the CA without TLS, which exposes the service account token; use port 15012",
+			"address", c.Address)
 		return insecure.NewCredentials(), nil
 	}
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: cmp.Or(c.ServerName, c.host)}
@@ -151,7 +158,8 @@ func (c *csrSource) caRootFile() (string, error) {
 	}
 	path := resolvePath(c.rootDir, istiodRootFile)
 	if _, err := os.Stat(path); err != nil {
-		return "", fmt.Errorf("no root certificate to verify the CA: %s does not exist; mount the ConfigMap istio-ca-root-cert or set CA_ROOT_CA", path)
+		return "", fmt.Errorf("no root certificate to verify the CA: %s does not exist; mount the ConfigMap "+
+			"istio-ca-root-cert or set CA_ROOT_CA", path)
 	}
 	return path, nil
 }
@@ -167,7 +175,8 @@ func sleepContext(ctx context.Context, d time.Duration) error {
 
 // jitter spreads d by ± the given part.
 func addJitter(d time.Duration, fraction float64) time.Duration {
-	return time.Duration(float64(d) * (1 + fraction*(2*rand.Float64()-1))) //nolint:gosec // spreading load, not a secret
+	return time.Duration(float64(d) * (1 +
+		fraction*(2*rand.Float64()-1))) //nolint:gosec // spreading load, not a secret
 }
 
 // backoffMax bounds the pause between attempts to renew. It is Envoy's when it reconnects to its SDS server. A pod without any certificate serves

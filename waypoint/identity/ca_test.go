@@ -34,13 +34,16 @@ func TestUnparsableRootIsSkipped(t *testing.T) {
 	var log logBuffer
 	cfg.Log = log.logger()
 	store := runSourceWithStore(t, cfg, NewStore(StoreOptions{Root: cfg.Root, Log: cfg.Log}))
-	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
+	testutil.WaitFor(t, "a certificate", func() bool {
+		return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
+	})
 	for _, s := range store.Secrets() {
 		if s.Name == TrustBundle && len(s.Anchors) != 1 {
 			t.Errorf("%d roots, want the one that can be read", len(s.Anchors))
 		}
 	}
-	if text := log.String(); !strings.Contains(text, "skipping an invalid root") || !strings.Contains(text, "negative serial number") {
+	if text := log.String(); !strings.Contains(text, "skipping an invalid root") ||
+		!strings.Contains(text, "negative serial number") {
 		t.Errorf("the log does not name the root that is left out:\n%s", text)
 	}
 	if err := store.SetAnchors(odd); err == nil {
@@ -59,12 +62,19 @@ func TestMountedCertificates(t *testing.T) {
 		own    bool // the certificate is the mounted one
 		root   string
 	}{
-		"all":                  {map[string][]byte{certChainFile: chain, keyFile: key, rootCertFile: other.pem}, "", true, "other"},
-		"root only":            {map[string][]byte{rootCertFile: other.pem}, "", false, "other"},
-		"certificate only":     {map[string][]byte{certChainFile: chain, keyFile: key}, "", true, "mesh"},
-		"a key alone":          {map[string][]byte{keyFile: key}, "", false, "mesh"},
-		"empty files":          {map[string][]byte{certChainFile: {}, keyFile: {}, rootCertFile: {}}, "", false, "mesh"},
-		"written by ourselves": {map[string][]byte{certChainFile: chain, keyFile: key, rootCertFile: other.pem}, fileMountedDir, false, "mesh"},
+		"all": {
+			map[string][]byte{certChainFile: chain, keyFile: key, rootCertFile: other.pem}, "", true, "other",
+		},
+		"root only":        {map[string][]byte{rootCertFile: other.pem}, "", false, "other"},
+		"certificate only": {map[string][]byte{certChainFile: chain, keyFile: key}, "", true, "mesh"},
+		"a key alone":      {map[string][]byte{keyFile: key}, "", false, "mesh"},
+		"empty files": {
+			map[string][]byte{certChainFile: {}, keyFile: {}, rootCertFile: {}}, "", false, "mesh",
+		},
+		"written by ourselves": {
+			map[string][]byte{certChainFile: chain, keyFile: key, rootCertFile: other.pem},
+			fileMountedDir, false, "mesh",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -74,7 +84,9 @@ func TestMountedCertificates(t *testing.T) {
 				writeFile(t, data, cfg.Root, fileMountedDir, f)
 			}
 			store := runSource(t, cfg)
-			testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
+			testutil.WaitFor(t, "a certificate", func() bool {
+				return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
+			})
 			for _, s := range store.Secrets() {
 				switch s.Name {
 				case WorkloadCertificate:

@@ -40,7 +40,9 @@ func (s *Store) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, error)
 		autoHostSNI: ctx.GetAutoHostSni(), verifySNI: ctx.GetAutoSniSanValidation(),
 	}
 	if c.validation == nil && c.verifySNI {
-		return nil, fieldErrorf("auto_sni_san_validation", "requires a validation context with trusted_ca, because names in an unverified certificate cannot be trusted")
+		return nil, fieldErrorf("auto_sni_san_validation",
+			"requires a validation context with trusted_ca, because names in an unverified certificate "+
+				"cannot be trusted")
 	}
 	return c, nil
 }

@@ -107,7 +107,8 @@ func (s *Store) compileCommon(outer proto.Message, ctx *tlsv3.CommonTlsContext, 
 		c.certs = append(c.certs, e)
 	}
 	for i, sds := range ctx.GetTlsCertificateSdsSecretConfigs() {
-		e, err := c.requireSecret(fmt.Sprintf("%s.tls_certificate_sds_secret_configs[%d].name", commonFieldPath, i), sds)
+		e, err := c.requireSecret(fmt.Sprintf("%s.tls_certificate_sds_secret_configs[%d].name", commonFieldPath, i),
+			sds)
 		if err != nil {
 			return nil, err
 		}
@@ -141,7 +142,8 @@ func (c *commonContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*verifie
 		ref.defaultContext = t.CombinedValidationContext.GetDefaultValidationContext()
 		sds = t.CombinedValidationContext.GetValidationContextSdsSecretConfig()
 		if sds == nil {
-			return nil, fieldErrorf(commonFieldPath+".combined_validation_context.validation_context_sds_secret_config", "is missing")
+			return nil, fieldErrorf(commonFieldPath+".combined_validation_context.validation_context_sds_secret_config",
+				"is missing")
 		}
 	default:
 		return nil, fieldErrorf(commonFieldPath+".validation_context_type", "%T is not supported", t)

@@ -83,7 +83,9 @@ func (s *keyedCache[C]) getOrCompile(key string, compile func() (C, error)) (C, 
 		if s.entries == nil {
 			s.entries = map[string]*cachedContext[C]{}
 		}
-		maps.DeleteFunc(s.entries, func(_ string, old *cachedContext[C]) bool { return now.Sub(old.lastUsed) > contextIdleTimeout })
+		maps.DeleteFunc(s.entries, func(_ string, old *cachedContext[C]) bool {
+			return now.Sub(old.lastUsed) > contextIdleTimeout
+		})
 		s.entries[key] = u
 	}
 	u.lastUsed = now

@@ -41,7 +41,8 @@ func TestContextCacheRetention(t *testing.T) {
 		}
 
 		hbone := parseDownstreamContext(t, `{`+hboneCommonContextJSON+`, "require_client_certificate": true}`)
-		if first, again := testutil.Must(c.Server("used", hbone)), testutil.Must(c.Server("used", hbone)); first == nil || first != again {
+		if first, again := testutil.Must(c.Server("used", hbone)),
+			testutil.Must(c.Server("used", hbone)); first == nil || first != again {
 			t.Error("a server's context is not kept")
 		}
 	})
@@ -64,7 +65,9 @@ func TestWaitForSecrets(t *testing.T) {
 				ca, s := newTestCA(t, "mesh", nil), NewStore(StoreOptions{})
 				server := newHBONEServerContext(t, s)
 				chain, key := ca.issue(t, leafSpec{uris: []string{waypointID}})
-				defer time.AfterFunc(c.certificate, func() { testutil.Must(0, s.SetWorkloadCertificate(chain, key)) }).Stop()
+				defer time.AfterFunc(c.certificate, func() {
+					testutil.Must(0, s.SetWorkloadCertificate(chain, key))
+				}).Stop()
 				defer time.AfterFunc(c.roots, func() { testutil.Must(0, s.SetAnchors(ca.pem)) }).Stop()
 				synctest.Wait()
 				start := time.Now()
@@ -83,11 +86,15 @@ func TestWaitForSecrets(t *testing.T) {
 // What contexts without tls_params come to: Envoy's versions, no resumption, and records of full size.
 func TestContextDefaults(t *testing.T) {
 	s := NewStore(StoreOptions{})
-	server := testutil.Must(s.ServerTLS(parseDownstreamContext(t, `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}],
+	server := testutil.Must(s.ServerTLS(parseDownstreamContext(t,
+		`{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}],
 		"validation_context_sds_secret_config": {"name": "ROOTCA"}, "alpn_protocols": ["h2"]}, "require_client_certificate": true}`)))
 	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{}`)))
-	for most, cfg := range map[uint16]*tls.Config{tls.VersionTLS13: server.Config(), tls.VersionTLS12: client.Config(ConnectionOptions{})} {
-		if cfg.MinVersion != tls.VersionTLS12 || cfg.MaxVersion != most || !cfg.SessionTicketsDisabled || !cfg.DynamicRecordSizingDisabled {
+	for most, cfg := range map[uint16]*tls.Config{
+		tls.VersionTLS13: server.Config(), tls.VersionTLS12: client.Config(ConnectionOptions{}),
+	} {
+		if cfg.MinVersion != tls.VersionTLS12 || cfg.MaxVersion != most || !cfg.SessionTicketsDisabled ||
+			!cfg.DynamicRecordSizingDisabled {
 			t.Errorf("up to %s: %+v", tls.VersionName(most), cfg)
 		}
 	}
@@ -102,7 +109,8 @@ const fipsParamsJSON = `"tls_params": {"compliance_policies": ["FIPS_202205"]}`
 
 // FIPS_202205 offers the four suites of AES-GCM with ECDHE, or those of them that are listed.
 func TestCompliancePolicyCipherSuites(t *testing.T) {
-	cfg := testutil.Must(NewStore(StoreOptions{}).ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {`+fipsParamsJSON+`}}`))).Config(ConnectionOptions{})
+	cfg := testutil.Must(NewStore(StoreOptions{}).ClientTLS(parseUpstreamContext(t,
+		`{"common_tls_context": {`+fipsParamsJSON+`}}`))).Config(ConnectionOptions{})
 	want := []uint16{
 		tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
 		tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
@@ -118,7 +126,8 @@ func TestClientContextVerifiesServer(t *testing.T) {
 	s := NewStore(StoreOptions{})
 	shown := ca.issueChain(t, leafSpec{dns: []string{"a.example"}})
 	trusted := `"validation_context": {"trusted_ca": {"inline_string": ` + quoteJSON(ca.pem) + `}}`
-	otherName := `"validation_context": {"trusted_ca": {"inline_string": ` + quoteJSON(ca.pem) + `}, "match_subject_alt_names": [{"exact": "b.example"}]}`
+	otherName := `"validation_context": {"trusted_ca": {"inline_string": ` + quoteJSON(ca.pem) +
+		`}, "match_subject_alt_names": [{"exact": "b.example"}]}`
 	pinned := fmt.Sprintf(`"validation_context": {"verify_certificate_hash": ["%x"]}`, sha256.Sum256(shown[0].Raw))
 	const bySNI = `, "auto_sni_san_validation": true`
 	for name, c := range map[string]struct {
@@ -127,24 +136,45 @@ func TestClientContextVerifiesServer(t *testing.T) {
 		none         bool // the server shows no certificate
 		err          string
 	}{
-		"by its root":                        {common: trusted},
-		"by its hash":                        {common: pinned},
-		"by another hash":                    {common: `"validation_context": {"verify_certificate_hash": ["` + strings.Repeat("0", 64) + `"]}`, err: "pinned certificate"},
-		"by another key":                     {common: `"validation_context": {"verify_certificate_spki": ["` + strings.Repeat("A", 43) + `="]}`, err: "pinned certificate"},
-		"without a certificate":              {common: trusted, none: true, err: "certificate of peer rejected (no certificate): the server sent none"},
-		"an empty context demands nothing":   {common: `"validation_context": {}`, none: true},
-		"a suite against the policy":         {common: fipsParamsJSON, err: "TLS_CHACHA20_POLY1305_SHA256 is not allowed"},
-		"the SNI is not verified unasked":    {common: trusted, rest: `, "sni": "b.example"`},
-		"no SNI to verify":                   {common: trusted, rest: bySNI},
-		"no SNI, so the matchers count":      {common: otherName, rest: bySNI, err: `none of ["a.example"] matches [exact "b.example"]`},
-		"the SNI replaces the matchers":      {common: otherName, rest: bySNI, o: ConnectionOptions{SNI: "a.example"}},
-		"the host is not the SNI unasked":    {common: trusted, rest: `, "sni": "a.example"` + bySNI, o: ConnectionOptions{HostName: "b.example"}},
-		"one of several hosts":               {common: trusted, o: ConnectionOptions{VerifyHosts: []string{"b.example", "a.example"}}},
-		"a hash does not vouch for the SNI":  {common: pinned, rest: bySNI, o: ConnectionOptions{SNI: "a.example"}, err: "without trusted_ca"},
-		"a hash does not vouch for the host": {common: pinned, o: ConnectionOptions{VerifyHosts: []string{"a.example"}}, err: "without trusted_ca"},
+		"by its root": {common: trusted},
+		"by its hash": {common: pinned},
+		"by another hash": {
+			common: `"validation_context": {"verify_certificate_hash": ["` + strings.Repeat("0", 64) + `"]}`,
+			err:    "pinned certificate",
+		},
+		"by another key": {
+			common: `"validation_context": {"verify_certificate_spki": ["` + strings.Repeat("A", 43) + `="]}`,
+			err:    "pinned certificate",
+		},
+		"without a certificate": {
+			common: trusted, none: true, err: "certificate of peer rejected (no certificate): the server sent none",
+		},
+		"an empty context demands nothing": {common: `"validation_context": {}`, none: true},
+		"a suite against the policy": {
+			common: fipsParamsJSON, err: "TLS_CHACHA20_POLY1305_SHA256 is not allowed",
+		},
+		"the SNI is not verified unasked": {common: trusted, rest: `, "sni": "b.example"`},
+		"no SNI to verify":                {common: trusted, rest: bySNI},
+		"no SNI, so the matchers count": {
+			common: otherName, rest: bySNI, err: `none of ["a.example"] matches [exact "b.example"]`,
+		},
+		"the SNI replaces the matchers": {common: otherName, rest: bySNI, o: ConnectionOptions{SNI: "a.example"}},
+		"the host is not the SNI unasked": {
+			common: trusted, rest: `, "sni": "a.example"` + bySNI, o: ConnectionOptions{HostName: "b.example"},
+		},
+		"one of several hosts": {
+			common: trusted, o: ConnectionOptions{VerifyHosts: []string{"b.example", "a.example"}},
+		},
+		"a hash does not vouch for the SNI": {
+			common: pinned, rest: bySNI, o: ConnectionOptions{SNI: "a.example"}, err: "without trusted_ca",
+		},
+		"a hash does not vouch for the host": {
+			common: pinned, o: ConnectionOptions{VerifyHosts: []string{"a.example"}}, err: "without trusted_ca",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {`+c.common+`}`+c.rest+`}`)))
+			client := testutil.Must(s.ClientTLS(parseUpstreamContext(t,
+				`{"common_tls_context": {`+c.common+`}`+c.rest+`}`)))
 			cs := tls.ConnectionState{CipherSuite: tls.TLS_CHACHA20_POLY1305_SHA256, PeerCertificates: shown}
 			if c.none {
 				cs.PeerCertificates = nil
@@ -158,22 +188,29 @@ func TestClientContextVerifiesServer(t *testing.T) {
 func TestServerContextVerifiesClient(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	compile := func(s *Store, alpn string) (*ServerContext, error) {
-		return s.ServerTLS(parseDownstreamContext(t, `{"common_tls_context": {`+fipsParamsJSON+`, "tls_certificate_sds_secret_configs": [{"name": "default"}],
-			"validation_context_sds_secret_config": {"name": "ROOTCA"}, "alpn_protocols": [`+alpn+`]}, "require_client_certificate": true}`))
+		return s.ServerTLS(parseDownstreamContext(t,
+			`{"common_tls_context": {`+fipsParamsJSON+`, "tls_certificate_sds_secret_configs": [{"name": "default"}],
+			"validation_context_sds_secret_config": {"name": "ROOTCA"}, "alpn_protocols": [`+alpn+
+				`]}, "require_client_certificate": true}`))
 	}
 	s := newWorkloadStore(t, ca, waypointID)
 	_, err := compile(s, `"http/1.1"`)
 	wantError(t, err, `alpn_protocols: must contain "h2"`)
 	server := testutil.Must(compile(s, `"http/1.1", "h2"`))
 	good := tls.ConnectionState{
-		CipherSuite: tls.TLS_AES_128_GCM_SHA256, NegotiatedProtocol: "h2", PeerCertificates: ca.issueChain(t, leafSpec{uris: []string{clientID}}),
+		CipherSuite: tls.TLS_AES_128_GCM_SHA256, NegotiatedProtocol: "h2",
+		PeerCertificates: ca.issueChain(t, leafSpec{uris: []string{clientID}}),
 	}
 	for want, change := range map[string]func(*tls.ConnectionState){
-		"":                                     func(*tls.ConnectionState) {},
-		"not allowed by the compliance policy": func(cs *tls.ConnectionState) { cs.CipherSuite = tls.TLS_CHACHA20_POLY1305_SHA256 },
-		`negotiated ALPN "http/1.1"`:           func(cs *tls.ConnectionState) { cs.NegotiatedProtocol = "http/1.1" },
-		"the client sent none":                 func(cs *tls.ConnectionState) { cs.PeerCertificates = nil },
-		"this one has []":                      func(cs *tls.ConnectionState) { cs.PeerCertificates = ca.issueChain(t, leafSpec{dns: []string{"a"}}) },
+		"": func(*tls.ConnectionState) {},
+		"not allowed by the compliance policy": func(cs *tls.ConnectionState) {
+			cs.CipherSuite = tls.TLS_CHACHA20_POLY1305_SHA256
+		},
+		`negotiated ALPN "http/1.1"`: func(cs *tls.ConnectionState) { cs.NegotiatedProtocol = "http/1.1" },
+		"the client sent none":       func(cs *tls.ConnectionState) { cs.PeerCertificates = nil },
+		"this one has []": func(cs *tls.ConnectionState) {
+			cs.PeerCertificates = ca.issueChain(t, leafSpec{dns: []string{"a"}})
+		},
 		"certificate of https://a.example rejected (identity)": func(cs *tls.ConnectionState) {
 			cs.PeerCertificates = ca.issueChain(t, leafSpec{uris: []string{"https://a.example"}})
 		},
@@ -193,10 +230,13 @@ func TestServerContextVerifiesClient(t *testing.T) {
 func TestClientCertificateSelection(t *testing.T) {
 	a, b := newTestCA(t, "a", nil), newTestCA(t, "b", nil)
 	s := NewStore(StoreOptions{})
-	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "a"}, {"name": "b"}]}}`)))
+	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t,
+		`{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "a"}, {"name": "b"}]}}`)))
 	shown := func(schemes ...tls.SignatureScheme) (*tls.Certificate, error) {
 		return client.Config(ConnectionOptions{}).GetClientCertificate(
-			&tls.CertificateRequestInfo{Version: tls.VersionTLS13, SignatureSchemes: schemes, AcceptableCAs: [][]byte{b.cert.RawSubject}})
+			&tls.CertificateRequestInfo{
+				Version: tls.VersionTLS13, SignatureSchemes: schemes, AcceptableCAs: [][]byte{b.cert.RawSubject},
+			})
 	}
 	_, err := shown(tls.ECDSAWithP256AndSHA256)
 	wantError(t, err, `secret "a" is not ready`)
@@ -216,10 +256,13 @@ func TestClientCertificateSelection(t *testing.T) {
 	}
 
 	without := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{}`)))
-	server := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, ClientAuth: tls.RequestClientCert}
+	server := &tls.Config{
+		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, ClientAuth: tls.RequestClientCert,
+	}
 	srv, cli, _, err := runHandshake(t, server, without.Config(ConnectionOptions{}))
 	wantError(t, err, "")
-	if cs := cli.ConnectionState(); len(srv.ConnectionState().PeerCertificates) > 0 || without.Peer(&cs).LocalURISAN != "" {
+	if cs := cli.ConnectionState(); len(srv.ConnectionState().PeerCertificates) > 0 ||
+		without.Peer(&cs).LocalURISAN != "" {
 		t.Error("a client without a certificate has shown one")
 	}
 }
@@ -228,11 +271,14 @@ func TestClientCertificateSelection(t *testing.T) {
 func TestValidationContextMergesSecret(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	s := NewStore(StoreOptions{})
-	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {"combined_validation_context": {
-		"default_validation_context": {"match_subject_alt_names": [{"exact": "context"}], "crl": {"inline_string": `+quoteJSON(ca.issueCRL(t))+`}},
+	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t,
+		`{"common_tls_context": {"combined_validation_context": {
+		"default_validation_context": {"match_subject_alt_names": [{"exact": "context"}], "crl": {"inline_string": `+
+			quoteJSON(ca.issueCRL(t))+`}},
 		"validation_context_sds_secret_config": {"name": "roots"}}}}`)))
 	for _, name := range []string{"first", "second"} {
-		wantError(t, s.SetXDSSecret("roots", name, parseSecretJSON(t, `{"validation_context": {"trusted_ca": {"inline_string": `+quoteJSON(ca.pem)+`},
+		wantError(t, s.SetXDSSecret("roots", name,
+			parseSecretJSON(t, `{"validation_context": {"trusted_ca": {"inline_string": `+quoteJSON(ca.pem)+`},
 			"match_subject_alt_names": [{"exact": "`+name+`"}]}}`)), "")
 		v := testutil.Must(client.validation.load())
 		if got, want := v.formatSANMatchers(), `[exact "context", exact "`+name+`"]`; got != want || len(v.crls) != 1 {
@@ -246,7 +292,8 @@ func TestValidationContextMergesSecret(t *testing.T) {
 
 // All fields that are refused are named, in the same order each time.
 func TestErrorListsAllUnsupportedFields(t *testing.T) {
-	m := parseUpstreamContext(t, `{"common_tls_context": {"custom_handshaker": {"name": "x"}, "tls_certificate_provider_instance": {}, "tls_certificates": [{}, {}]}}`)
+	m := parseUpstreamContext(t,
+		`{"common_tls_context": {"custom_handshaker": {"name": "x"}, "tls_certificate_provider_instance": {}, "tls_certificates": [{}, {}]}}`)
 	unknown := []byte{0xc0, 0x3e, 0x01}
 	m.GetCommonTlsContext().GetTlsCertificates()[1].ProtoReflect().SetUnknown(unknown)
 	m.ProtoReflect().SetUnknown(unknown)
@@ -256,7 +303,10 @@ func TestErrorListsAllUnsupportedFields(t *testing.T) {
 		path, _, _ := strings.Cut(line, ": ")
 		paths = append(paths, strings.TrimPrefix(path, "common_tls_context."))
 	}
-	want := []string{"(unknown fields)", "custom_handshaker", "tls_certificate_provider_instance", "tls_certificates[1].(unknown fields)"}
+	want := []string{
+		"(unknown fields)", "custom_handshaker", "tls_certificate_provider_instance",
+		"tls_certificates[1].(unknown fields)",
+	}
 	if !slices.Equal(paths, want) {
 		t.Errorf("%v\nwant errors of the fields %q", err, want)
 	}
@@ -266,7 +316,8 @@ func TestErrorListsAllUnsupportedFields(t *testing.T) {
 func TestPeerIdentity(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	for want, uris := range map[string][]string{
-		"": nil, "https://a": {"https://a"}, "https://b": {"https://b", "https://c"}, clientID: {"https://a", clientID, waypointID},
+		"": nil, "https://a": {"https://a"}, "https://b": {"https://b", "https://c"},
+		clientID: {"https://a", clientID, waypointID},
 	} {
 		p := peerFromState(&tls.ConnectionState{PeerCertificates: ca.issueChain(t, leafSpec{uris: uris})}, nil)
 		if p.URISAN != want || !slices.Equal(p.URISANs, uris) {

@@ -46,7 +46,9 @@ type fakeCAServer struct {
 	metadata         []metadata.MD
 }
 
-func (s *fakeCAServer) CreateCertificate(ctx context.Context, req *securityv1.IstioCertificateRequest) (*securityv1.IstioCertificateResponse, error) {
+func (s *fakeCAServer) CreateCertificate(
+	ctx context.Context, req *securityv1.IstioCertificateRequest,
+) (*securityv1.IstioCertificateResponse, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	s.mu.Lock()
 	s.requests = append(s.requests, req)
@@ -67,7 +69,8 @@ func (s *fakeCAServer) CreateCertificate(ctx context.Context, req *securityv1.Is
 			return nil, err
 		}
 	}
-	if got := md.Get("authorization"); s.token == "" && len(got) > 0 || s.token != "" && (len(got) != 1 || got[0] != "Bearer "+s.token) {
+	if got := md.Get("authorization"); s.token == "" && len(got) > 0 ||
+		s.token != "" && (len(got) != 1 || got[0] != "Bearer "+s.token) {
 		return nil, status.Errorf(codes.Unauthenticated, "token %q", got)
 	}
 	if s.chainOverride != nil {
@@ -83,7 +86,9 @@ func (s *fakeCAServer) CreateCertificate(ctx context.Context, req *securityv1.Is
 		uris = append(uris, cmp.Or(s.identityOverride, u.String()))
 	}
 	chain, _ := s.ca.issue(nopT{}, leafSpec{uris: uris, key: csr.PublicKey, notAfter: time.Now().Add(s.ttl)})
-	return &securityv1.IstioCertificateResponse{CertChain: []string{string(chain), *cmp.Or(s.rootsOverride, new(string(s.extraRoots)+string(s.ca.pem)))}}, nil
+	return &securityv1.IstioCertificateResponse{
+		CertChain: []string{string(chain), *cmp.Or(s.rootsOverride, new(string(s.extraRoots)+string(s.ca.pem)))},
+	}, nil
 }
 
 // nopT lets the server goroutine use helpers that take a testing.TB only for Helper.
@@ -170,12 +175,15 @@ func TestCSRAndRotation(t *testing.T) {
 		ca.withLock(func() { ca.ttl = 3 * time.Second })
 		s.source.outputDir = resolveOutputDir(SourceConfig{Root: root, OutputDir: "out"})
 		store := runUntilCleanup(t, s.source, s.store)
-		testutil.WaitFor(t, "first certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
+		testutil.WaitFor(t, "first certificate", func() bool {
+			return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
+		})
 
 		ca.mu.Lock()
 		req, md := ca.requests[0], ca.metadata[0]
 		ca.mu.Unlock()
-		if req.GetValidityDuration() != 86400 || req.GetMetadata().GetFields()["CertSigner"].GetStringValue() != "clusterissuers.example.com/mesh" {
+		if req.GetValidityDuration() != 86400 ||
+			req.GetMetadata().GetFields()["CertSigner"].GetStringValue() != "clusterissuers.example.com/mesh" {
 			t.Errorf("request is %v", req)
 		}
 		if md.Get("clusterid")[0] != "Kubernetes" || md.Get("x-team")[0] != "blue" {
@@ -185,7 +193,8 @@ func TestCSRAndRotation(t *testing.T) {
 		// A connection that outlives the certificate it was made with.
 		peer := newWorkloadStore(t, ca.ca, clientID)
 		server := newHBONEServerContext(t, store)
-		client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t, `{`+hboneCommonContextJSON+`}`))).Config(ConnectionOptions{})
+		client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t,
+			`{`+hboneCommonContextJSON+`}`))).Config(ConnectionOptions{})
 		srv1, cli1, srvErr, _ := runHandshake(t, server.Config(), client)
 		wantError(t, srvErr, "")
 
@@ -198,7 +207,9 @@ func TestCSRAndRotation(t *testing.T) {
 		if d := time.Since(start); d > 2800*time.Millisecond { // before the end of life
 			t.Errorf("rotated after %v; half of a life of 3 s is due", d)
 		}
-		testutil.WaitFor(t, "second rotation, past the end of the first certificate", func() bool { return time.Since(start) > 3100*time.Millisecond })
+		testutil.WaitFor(t, "second rotation, past the end of the first certificate", func() bool {
+			return time.Since(start) > 3100*time.Millisecond
+		})
 		if _, err := srv1.Write([]byte("y")); err != nil {
 			t.Fatal(err)
 		}
@@ -229,7 +240,9 @@ func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 	cfg.CSR.OnRequestDone = func(_ time.Duration, err error) { mu.Lock(); seen = append(seen, err); mu.Unlock() }
 	start := time.Now()
 	store := runSource(t, cfg)
-	testutil.WaitFor(t, "certificate after two retriable errors", func() bool { return store.Ready(WorkloadCertificate) })
+	testutil.WaitFor(t, "certificate after two retriable errors", func() bool {
+		return store.Ready(WorkloadCertificate)
+	})
 	if d := time.Since(start); d < 250*time.Millisecond || d > 8*time.Second {
 		t.Errorf("took %v; want the pauses of 100 and 200 ms", d)
 	}
@@ -296,15 +309,21 @@ func TestMeshCRLAppliesToCAAndFileSources(t *testing.T) {
 		writeFile(t, content, fromFiles.Root, fileMountedDir, name)
 	}
 	chain, key = ca.ca.issue(t, leafSpec{uris: []string{clientID}})
-	client := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, NextProtos: []string{"h2"}, InsecureSkipVerify: true}
+	client := &tls.Config{
+		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, NextProtos: []string{"h2"},
+		InsecureSkipVerify: true,
+	}
 	for name, cfg := range map[string]SourceConfig{"CA": fromCA, "files": fromFiles} {
 		writeFile(t, ca.ca.issueCRL(t), cfg.Root, istiodCRLFile)
 		store := runSource(t, cfg)
-		testutil.WaitFor(t, name+": certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
+		testutil.WaitFor(t, name+": certificate", func() bool {
+			return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
+		})
 		server := newHBONEServerContext(t, store)
 		_, _, err, _ := runHandshake(t, server.Config(), client)
 		wantError(t, err, "")
-		writeFile(t, ca.ca.issueCRL(t, testutil.Must(parseCertificates(chain))[0].SerialNumber), cfg.Root, istiodCRLFile)
+		writeFile(t, ca.ca.issueCRL(t, testutil.Must(parseCertificates(chain))[0].SerialNumber),
+			cfg.Root, istiodCRLFile)
 		testutil.WaitFor(t, name+": refusal of the revoked certificate", func() bool {
 			_, _, err, _ := runHandshake(t, server.Config(), client)
 			return err != nil && strings.Contains(err.Error(), "was revoked")
@@ -365,8 +384,10 @@ func TestCSRKeyTypes(t *testing.T) {
 	for kind, want := range map[KeyKind]string{
 		{}: "RSA-2048", {ECDSA: true}: "P-256", {ECDSA: true, P384: true}: "P-384", {RSABits: 3072}: "RSA-3072",
 	} {
-		csrPEM, keyPEM, err := newCSR(kind, testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{Root: ".", CSR: CSRConfig{
-			Address: "a:1", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint"}}))).spiffeID)
+		csrPEM, keyPEM, err := newCSR(kind,
+			testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{Root: ".", CSR: CSRConfig{
+				Address: "a:1", TrustDomain: "cluster.local", Namespace: "default",
+				ServiceAccount: "waypoint"}}))).spiffeID)
 		wantError(t, err, "")
 		block, _ := pem.Decode(csrPEM)
 		csr := testutil.Must(x509.ParseCertificateRequest(block.Bytes))
@@ -392,13 +413,21 @@ func TestCSRKeyTypes(t *testing.T) {
 		_, _, err = parseKeyPair(chain, keyPEM)
 		wantError(t, err, "")
 	}
-	_, err := newCSRSource(withDiscardLogger(SourceConfig{CSR: CSRConfig{Address: "a:1", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", Key: KeyKind{RSABits: 1024}}}))
+	_, err := newCSRSource(withDiscardLogger(SourceConfig{
+		CSR: CSRConfig{
+			Address: "a:1", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", Key: KeyKind{RSABits: 1024},
+		},
+	}))
 	wantError(t, err, "invalid WORKLOAD_RSA_KEY_SIZE 1024")
 }
 
 func TestSourceSelection(t *testing.T) {
 	base := func(t *testing.T) SourceConfig {
-		return SourceConfig{Root: t.TempDir(), CSR: CSRConfig{Address: "istiod:15012", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint"}}
+		return SourceConfig{
+			Root: t.TempDir(), CSR: CSRConfig{
+				Address: "istiod:15012", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint",
+			},
+		}
 	}
 	c := base(t)
 	if got := testutil.Must(NewSource(c)).String(); got != "CA istiod:15012 for "+waypointID {
@@ -418,7 +447,8 @@ func TestSourceSelection(t *testing.T) {
 
 	c = base(t)
 	c.SDSSocket = "spire.sock" // it may come later
-	if got := testutil.Must(NewSource(c)).String(); !strings.HasPrefix(got, "SDS server at /") || !strings.HasSuffix(got, "/spire.sock") {
+	if got := testutil.Must(NewSource(c)).String(); !strings.HasPrefix(got, "SDS server at /") ||
+		!strings.HasSuffix(got, "/spire.sock") {
 		t.Error(got)
 	}
 	c.SDSSocket = "../x"

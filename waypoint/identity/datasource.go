@@ -24,7 +24,8 @@ func readSecretFile(root, path string) ([]byte, error) {
 		return nil, fmt.Errorf("%s is not a regular file", path)
 	}
 	if st.Size() > maxSecretFileSize {
-		return nil, fmt.Errorf("%s is too large: %d bytes, but the limit for a certificate file is %d", path, st.Size(), maxSecretFileSize)
+		return nil, fmt.Errorf("%s is too large: %d bytes, but the limit for a certificate file is %d", path, st.Size(),
+			maxSecretFileSize)
 	}
 	return os.ReadFile(path)
 }

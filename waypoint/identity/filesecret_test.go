@@ -16,7 +16,9 @@ import (
 func TestFileSecretErrors(t *testing.T) {
 	root := t.TempDir()
 	chain, key := newTestCA(t, "web", nil).issue(t, leafSpec{})
-	for name, data := range map[string][]byte{"cert.pem": chain, "key.pem": key, "large.pem": nil, "too-large.pem": nil, "folder/a": nil} {
+	for name, data := range map[string][]byte{
+		"cert.pem": chain, "key.pem": key, "large.pem": nil, "too-large.pem": nil, "folder/a": nil,
+	} {
 		writeFile(t, data, root, name)
 	}
 	wantError(t, os.Truncate(filepath.Join(root, "large.pem"), 4<<20), "")
@@ -62,7 +64,8 @@ func TestInvalidFileKeepsLastGoodSecret(t *testing.T) {
 func TestSystemBundleSkipsUnparsableCerts(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	other := pem.EncodeToMemory(&pem.Block{Type: "TRUSTED CERTIFICATE", Bytes: ca.cert.Raw})
-	if got := dropUnparsableCerts(slices.Concat(other, withNegativeSerial(t, ca.pem), ca.pem)); string(got) != string(ca.pem) {
+	if got := dropUnparsableCerts(slices.Concat(other, withNegativeSerial(t, ca.pem),
+		ca.pem)); string(got) != string(ca.pem) {
 		t.Errorf("kept:\n%s", got)
 	}
 }
@@ -96,7 +99,8 @@ func TestInvalidMountKeepsCredentials(t *testing.T) {
 			var log logBuffer
 			root := t.TempDir()
 			mountFiles(t, root, issueCredentialFiles(t, newTestCA(t, "mesh", nil)))
-			s := runUntilCleanup(t, testutil.Must(NewSource(SourceConfig{Root: root, Log: log.logger()})), newPollingStore(t, root, &log))
+			s := runUntilCleanup(t, testutil.Must(NewSource(SourceConfig{Root: root, Log: log.logger()})),
+				newPollingStore(t, root, &log))
 			synctest.Wait()
 			log.wantLines(t)
 			first := workloadSerial(s)
@@ -137,12 +141,16 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 		written          bool
 		err              string
 	}{
-		"all three":             {output: "out", parts: allCredentials, written: true},
-		"not asked for":         {parts: allCredentials},
-		"the CA has the rest":   {output: "out", parts: credentialParts{roots: true}},
-		"the folder is a file":  {output: "out", obstacle: "out", parts: allCredentials, err: "OUTPUT_CERTS: mkdir "},
-		"no room for a draft":   {output: "out", obstacle: "out/key.pem.tmp/a", parts: allCredentials, err: "OUTPUT_CERTS: open "},
-		"no room for the final": {output: "out", obstacle: "out/key.pem/a", parts: allCredentials, err: "OUTPUT_CERTS: rename "},
+		"all three":            {output: "out", parts: allCredentials, written: true},
+		"not asked for":        {parts: allCredentials},
+		"the CA has the rest":  {output: "out", parts: credentialParts{roots: true}},
+		"the folder is a file": {output: "out", obstacle: "out", parts: allCredentials, err: "OUTPUT_CERTS: mkdir "},
+		"no room for a draft": {
+			output: "out", obstacle: "out/key.pem.tmp/a", parts: allCredentials, err: "OUTPUT_CERTS: open ",
+		},
+		"no room for the final": {
+			output: "out", obstacle: "out/key.pem/a", parts: allCredentials, err: "OUTPUT_CERTS: rename ",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			root := t.TempDir()
@@ -151,7 +159,8 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 				writeFile(t, nil, root, c.obstacle)
 			}
 			s := NewStore(StoreOptions{})
-			wantError(t, newFileSource(SourceConfig{Root: root, OutputDir: c.output}, fileMountedDir, c.parts).load(s), c.err)
+			wantError(t, newFileSource(SourceConfig{Root: root, OutputDir: c.output}, fileMountedDir, c.parts).load(s),
+				c.err)
 			wantRoots(t, s, TrustBundle, "mesh")
 			for name, data := range files {
 				got, err := os.ReadFile(filepath.Join(root, c.output, name))
@@ -170,9 +179,13 @@ func TestOutputCertsAreNotTreatedAsMounted(t *testing.T) {
 	mountFiles(t, root, issueCredentialFiles(t, newTestCA(t, "mesh", nil)))
 	const ca, files = "CA localhost:15012 for spiffe://a/ns/b/sa/c", "files in etc/certs"
 	for output, want := range map[string]string{
-		"./etc/certs": ca, filepath.Join(root, "etc/certs"): ca, root + "/etc/certs/": ca, "etc": files, "out": files, "": files,
+		"./etc/certs": ca, filepath.Join(root, "etc/certs"): ca, root + "/etc/certs/": ca, "etc": files,
+		"out": files, "": files,
 	} {
-		source := testutil.Must(NewSource(SourceConfig{OutputDir: output, CSR: CSRConfig{Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c"}}))
+		source := testutil.Must(NewSource(SourceConfig{
+			OutputDir: output,
+			CSR:       CSRConfig{Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c"},
+		}))
 		if got := source.String(); got != want {
 			t.Errorf("OUTPUT_CERTS=%s: %s, want %s", output, got, want)
 		}
@@ -188,7 +201,8 @@ func TestCRLSurvivesInvalidOrMissingFile(t *testing.T) {
 		list := ca.issueCRL(t)
 		wantActive := func(when string) {
 			t.Helper()
-			if got := listedStatus(s, TrustBundle).Secret.GetValidationContext().GetCrl().GetInlineBytes(); string(got) != string(list) {
+			if got := listedStatus(s,
+				TrustBundle).Secret.GetValidationContext().GetCrl().GetInlineBytes(); string(got) != string(list) {
 				t.Errorf("%s the list is %q", when, got)
 			}
 		}

@@ -17,7 +17,9 @@ type fileSource struct {
 }
 
 func newFileSource(c SourceConfig, dir string, p credentialParts) *fileSource {
-	return &fileSource{dir: filepath.Join(c.Root, dir), provides: p, log: c.Log, outputDir: resolveOutputDir(c), rootDir: c.Root}
+	return &fileSource{
+		dir: filepath.Join(c.Root, dir), provides: p, log: c.Log, outputDir: resolveOutputDir(c), rootDir: c.Root,
+	}
 }
 
 func resolveOutputDir(c SourceConfig) string {

@@ -112,7 +112,8 @@ func parseRoots(data []byte) (certs []*x509.Certificate, skipped []string, err e
 	for i, block := range decodePEMBlocks(data, "CERTIFICATE", "TRUSTED CERTIFICATE", "X509 CERTIFICATE") {
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			skipped = append(skipped, fmt.Sprintf("certificate %d (SHA-256 %x): %v", i+1, sha256.Sum256(block.Bytes), err))
+			skipped = append(skipped,
+				fmt.Sprintf("certificate %d (SHA-256 %x): %v", i+1, sha256.Sum256(block.Bytes), err))
 			continue
 		}
 		certs = append(certs, c)

@@ -71,7 +71,8 @@ func compileParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 		out.maxVersion = v
 	}
 	if out.minVersion > out.maxVersion {
-		return out, fieldErrorf(paramsFieldPath, "minimum version %s is above the maximum %s", tls.VersionName(out.minVersion), tls.VersionName(out.maxVersion))
+		return out, fieldErrorf(paramsFieldPath, "minimum version %s is above the maximum %s",
+			tls.VersionName(out.minVersion), tls.VersionName(out.maxVersion))
 	}
 	if names := p.GetEcdhCurves(); len(names) > 0 {
 		if out.curves = lookupSupported(curvesByName, names); len(out.curves) == 0 {
@@ -80,7 +81,8 @@ func compileParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 	}
 	// A "[A|B]" group means equal preference, which is what Go makes of the whole list.
 	if list := p.GetCipherSuites(); len(list) > 0 {
-		out.cipherSuites = lookupSupported(suitesByName, strings.FieldsFunc(strings.Join(list, "|"), func(r rune) bool { return strings.ContainsRune("[]|", r) }))
+		out.cipherSuites = lookupSupported(suitesByName,
+			strings.FieldsFunc(strings.Join(list, "|"), func(r rune) bool { return strings.ContainsRune("[]|", r) }))
 		if len(out.cipherSuites) == 0 && out.minVersion < tls.VersionTLS13 {
 			return out, fieldErrorf(paramsFieldPath+".cipher_suites", "none of %q is available", list)
 		}
@@ -116,7 +118,9 @@ func (o *tlsParams) applyCompliancePolicy(policy tlsv3.TlsParameters_ComplianceP
 	if len(o.cipherSuites) == 0 {
 		o.cipherSuites = aesGCMSuites[2:]
 	}
-	o.cipherSuites = slices.DeleteFunc(slices.Clone(o.cipherSuites), func(id uint16) bool { return !slices.Contains(aesGCMSuites, id) })
+	o.cipherSuites = slices.DeleteFunc(slices.Clone(o.cipherSuites), func(id uint16) bool {
+		return !slices.Contains(aesGCMSuites, id)
+	})
 	o.curves = []tls.CurveID{tls.CurveP256, tls.CurveP384}
 	if o.minVersion > o.maxVersion {
 		return fieldErrorf(path, "requires TLS 1.2, but tls_params allows at most %s", tls.VersionName(o.maxVersion))
@@ -143,7 +147,8 @@ func (o *tlsParams) baseConfig(alpn []string) *tls.Config {
 // checkNegotiated refuses what crypto/tls could not be told to avoid.
 func (o *tlsParams) checkNegotiated(cs *tls.ConnectionState) error {
 	if len(o.allowedSuites) > 0 && !slices.Contains(o.allowedSuites, cs.CipherSuite) {
-		return fmt.Errorf("cipher suite %s is not allowed by the compliance policy", tls.CipherSuiteName(cs.CipherSuite))
+		return fmt.Errorf("cipher suite %s is not allowed by the compliance policy",
+			tls.CipherSuiteName(cs.CipherSuite))
 	}
 	return nil
 }

@@ -18,20 +18,42 @@ func TestCompileTLSParams(t *testing.T) {
 		server, client string
 	}{
 		{`{}`, "1.2-1.3 [X25519 CurveP256] []", "1.2-1.2 [X25519 CurveP256] []"},
-		{`{"tls_minimum_protocol_version":"TLSv1_3"}`, "1.3-1.3 [X25519 CurveP256] []", "1.3-1.3 [X25519 CurveP256] []"},
-		{`{"tls_maximum_protocol_version":"TLSv1_3"}`, "1.2-1.3 [X25519 CurveP256] []", "1.2-1.3 [X25519 CurveP256] []"},
-		{`{"tls_minimum_protocol_version":"TLSv1_1"}`, "1.1-1.3 [X25519 CurveP256] []", "1.1-1.2 [X25519 CurveP256] []"},
-		{`{"tls_minimum_protocol_version":"TLSv1_3","tls_maximum_protocol_version":"TLSv1_2"}`, "above the maximum", "above the maximum"},
+		{
+			`{"tls_minimum_protocol_version":"TLSv1_3"}`, "1.3-1.3 [X25519 CurveP256] []",
+			"1.3-1.3 [X25519 CurveP256] []",
+		},
+		{
+			`{"tls_maximum_protocol_version":"TLSv1_3"}`, "1.2-1.3 [X25519 CurveP256] []",
+			"1.2-1.3 [X25519 CurveP256] []",
+		},
+		{
+			`{"tls_minimum_protocol_version":"TLSv1_1"}`, "1.1-1.3 [X25519 CurveP256] []",
+			"1.1-1.2 [X25519 CurveP256] []",
+		},
+		{
+			`{"tls_minimum_protocol_version":"TLSv1_3","tls_maximum_protocol_version":"TLSv1_2"}`, "above the maximum",
+			"above the maximum",
+		},
 		{`{"ecdh_curves":["P-384","X448"]}`, "1.2-1.3 [CurveP384] []", "1.2-1.2 [CurveP384] []"},
 		{`{"ecdh_curves":["X448"]}`, "ecdh_curves: none of", "ecdh_curves: none of"},
 		{`{"cipher_suites":["[ECDHE-RSA-AES128-GCM-SHA256|ECDHE-RSA-CHACHA20-POLY1305]","AES128-SHA"]}`,
-			"1.2-1.3 [X25519 CurveP256] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256]",
-			"1.2-1.2 [X25519 CurveP256] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256]"},
+			"1.2-1.3 [X25519 CurveP256] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 " +
+				"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256]",
+			"1.2-1.2 [X25519 CurveP256] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 " +
+				"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256]"},
 		{`{"cipher_suites":["AES128-SHA"]}`, "cipher_suites: none of", "cipher_suites: none of"},
-		{`{"cipher_suites":["AES128-SHA"],"tls_minimum_protocol_version":"TLSv1_3"}`, "1.3-1.3 [X25519 CurveP256] []", "1.3-1.3 [X25519 CurveP256] []"}, // the list is for 1.2
-		{`{"cipher_suites":["ECDHE-RSA-AES128-GCM-SHA256","ECDHE-RSA-CHACHA20-POLY1305"],"compliance_policies":["FIPS_202205"]}`,
-			"1.2-1.3 [CurveP256 CurveP384] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]", "1.2-1.2 [CurveP256 CurveP384] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]"},
-		{`{"tls_minimum_protocol_version":"TLSv1_0","tls_maximum_protocol_version":"TLSv1_1","compliance_policies":["FIPS_202205"]}`, "requires TLS 1.2", "requires TLS 1.2"},
+		{
+			`{"cipher_suites":["AES128-SHA"],"tls_minimum_protocol_version":"TLSv1_3"}`,
+			"1.3-1.3 [X25519 CurveP256] []", "1.3-1.3 [X25519 CurveP256] []",
+		}, // the list is for 1.2
+		{
+			`{"cipher_suites":["ECDHE-RSA-AES128-GCM-SHA256","ECDHE-RSA-CHACHA20-POLY1305"],"compliance_policies":["FIPS_202205"]}`,
+			"1.2-1.3 [CurveP256 CurveP384] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]",
+			"1.2-1.2 [CurveP256 CurveP384] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]",
+		},
+		{
+			`{"tls_minimum_protocol_version":"TLSv1_0","tls_maximum_protocol_version":"TLSv1_1","compliance_policies":["FIPS_202205"]}`, "requires TLS 1.2", "requires TLS 1.2",
+		},
 	} {
 		p := &tlsv3.TlsParameters{}
 		if err := protojson.Unmarshal([]byte(c.params), p); err != nil {

@@ -25,7 +25,9 @@ import (
 // inMemory returns a listener and the options by which a gRPC client reaches it, for tests in simulated time.
 func newInMemoryListener() (net.Listener, []grpc.DialOption) {
 	ln := bufconn.Listen(1 << 16)
-	return ln, []grpc.DialOption{grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return ln.DialContext(ctx) })}
+	return ln, []grpc.DialOption{
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return ln.DialContext(ctx) }),
+	}
 }
 
 // simulation is a source with its store, and a CA that issues certificates for an hour, in simulated time.
@@ -135,7 +137,8 @@ func TestCARetryDelays(t *testing.T) {
 	rounds := func(code codes.Code, quick bool, seconds ...float64) (steps []step) {
 		for _, s := range seconds {
 			if quick {
-				steps = append(steps, step{code, about(100)}, step{code, about(200)}, step{code, about(400)}, step{code, about(800)})
+				steps = append(steps, step{code, about(100)}, step{code, about(200)}, step{code, about(400)},
+					step{code, about(800)})
 			}
 			steps = append(steps, step{code, backoffRange(s)})
 		}
@@ -147,7 +150,8 @@ func TestCARetryDelays(t *testing.T) {
 		"a refused token":               rounds(codes.Unauthenticated, false, 0.5, 1, 2, 4, 8, 16, 30, 30),
 		"a CA in trouble":               rounds(codes.Internal, true, 0.5, 1, 2, 4, 8),
 		"no CA, and no certificate yet": rounds(codes.Unavailable, true, 0.5, 1, 2, 2, 2, 2, 2, 2),
-		"no CA to renew a certificate":  slices.Concat(signed, rounds(codes.Unavailable, true, 0.5, 1, 2, 4, 8, 16, 30)),
+		"no CA to renew a certificate": slices.Concat(signed,
+			rounds(codes.Unavailable, true, 0.5, 1, 2, 4, 8, 16, 30)),
 		"a success forgets the failures": slices.Concat(
 			rounds(codes.PermissionDenied, false, 0.5, 1, 2), signed, rounds(codes.PermissionDenied, false, 0.5, 1)),
 	} {
@@ -165,8 +169,10 @@ func TestCARetryDelays(t *testing.T) {
 					t.Fatalf("%d requests, want more than %d", len(got), len(steps))
 				}
 				for i, st := range steps {
-					if pause := got[i+1].endTime.Sub(got[i].endTime); got[i].code != st.wantCode || !st.pause.contains(pause) {
-						t.Errorf("answer %d is %v with a pause of %v; want %v with %v to %v", i, got[i].code, pause, st.wantCode, st.pause.shortest, st.pause.longest)
+					if pause := got[i+1].endTime.Sub(got[i].endTime); got[i].code != st.wantCode ||
+						!st.pause.contains(pause) {
+						t.Errorf("answer %d is %v with a pause of %v; want %v with %v to %v", i, got[i].code, pause,
+							st.wantCode, st.pause.shortest, st.pause.longest)
 					}
 				}
 			})
@@ -179,7 +185,8 @@ func TestJitterCoversDelayRange(t *testing.T) {
 	now := time.Now()
 	renewal := func(ratio, jitter float64, life time.Duration) func() time.Duration {
 		c := testutil.Must(newCSRSource(SourceConfig{CSR: CSRConfig{
-			Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", GraceRatio: ratio, GraceJitter: jitter,
+			Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", GraceRatio: ratio,
+			GraceJitter: jitter,
 		}}))
 		return func() time.Duration { return c.renewalDelay(now, now.Add(life)) }
 	}
@@ -188,13 +195,17 @@ func TestJitterCoversDelayRange(t *testing.T) {
 		pause func() time.Duration
 		delayRange
 	}{
-		"the first after a failure":   {func() time.Duration { return backoffDelay(0, maxBackoff) }, backoffRange(0.5)},
-		"after very many failures":    {func() time.Duration { return backoffDelay(100, maxBackoff) }, backoffRange(30)},
-		"renewal by default":          {renewal(0, 0, 100*h), delayRange{49 * h, 51 * h}},
-		"with a fifth left":           {renewal(0.2, 0.1, 100*h), delayRange{70 * h, 90 * h}},
-		"never after the end":         {renewal(0.1, 0.2, 100*h), delayRange{70 * h, 100 * h}},
-		"with all of the life left":   {renewal(1, 0.1, 100*h), delayRange{500 * time.Millisecond, 10 * h}},
-		"of a very short certificate": {renewal(0, 0, 100*time.Millisecond), delayRange{500 * time.Millisecond, 500 * time.Millisecond}},
+		"the first after a failure": {func() time.Duration { return backoffDelay(0, maxBackoff) }, backoffRange(0.5)},
+		"after very many failures": {
+			func() time.Duration { return backoffDelay(100, maxBackoff) }, backoffRange(30),
+		},
+		"renewal by default":        {renewal(0, 0, 100*h), delayRange{49 * h, 51 * h}},
+		"with a fifth left":         {renewal(0.2, 0.1, 100*h), delayRange{70 * h, 90 * h}},
+		"never after the end":       {renewal(0.1, 0.2, 100*h), delayRange{70 * h, 100 * h}},
+		"with all of the life left": {renewal(1, 0.1, 100*h), delayRange{500 * time.Millisecond, 10 * h}},
+		"of a very short certificate": {
+			renewal(0, 0, 100*time.Millisecond), delayRange{500 * time.Millisecond, 500 * time.Millisecond},
+		},
 	} {
 		pauses := make([]time.Duration, 20000)
 		for i := range pauses {
@@ -202,7 +213,8 @@ func TestJitterCoversDelayRange(t *testing.T) {
 		}
 		// That none of so many falls into the first or last 200th of the span has a chance below 10^-21.
 		edge := (c.longest - c.shortest) / 200
-		if least, most := slices.Min(pauses), slices.Max(pauses); !(delayRange{c.shortest, c.shortest + edge}).contains(least) || !(delayRange{c.longest - edge, c.longest}).contains(most) {
+		if least, most := slices.Min(pauses), slices.Max(pauses); !(delayRange{c.shortest,
+			c.shortest + edge}).contains(least) || !(delayRange{c.longest - edge, c.longest}).contains(most) {
 			t.Errorf("%s: %v to %v, want %v to %v", name, least, most, c.shortest, c.longest)
 		}
 	}
@@ -215,13 +227,16 @@ func TestCertificateRequestLogging(t *testing.T) {
 		s.ca.withLock(func() { s.ca.nextErrors = []error{errUnauthenticated, errUnauthenticated} })
 		runUntilCleanup(t, s.source, s.store)
 		advanceTime(time.Minute)
-		s.log.wantLines(t, "failed to get a workload certificate…failures=1…CA localhost:15012: …who are you", "failed to get a workload certificate…failures=2",
-			fmt.Sprintf("certificate issued…identity=%s serial=%x chain=1", waypointID, listedStatus(s.store, WorkloadCertificate).Chain[0].SerialNumber))
+		s.log.wantLines(t, "failed to get a workload certificate…failures=1…CA localhost:15012: …who are you",
+			"failed to get a workload certificate…failures=2",
+			fmt.Sprintf("certificate issued…identity=%s serial=%x chain=1", waypointID,
+				listedStatus(s.store, WorkloadCertificate).Chain[0].SerialNumber))
 	})
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.ca.withLock(func() { s.ca.identityOverride = clientID })
 		wantError(t, s.renew(t.Context()), "")
-		s.log.wantLines(t, "a different identity…requested="+waypointID+" issued="+clientID, "certificate issued…identity="+clientID)
+		s.log.wantLines(t, "a different identity…requested="+waypointID+" issued="+clientID,
+			"certificate issued…identity="+clientID)
 	})
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.source.port = caPlaintextPort
@@ -233,10 +248,12 @@ func TestCertificateRequestLogging(t *testing.T) {
 // A source that is told to end asks no more and complains of nothing, wherever it waits.
 func TestCancelStopsCertificateRequests(t *testing.T) {
 	for name, prepare := range map[string]func(*fakeCAServer){
-		"for an answer":      func(ca *fakeCAServer) { ca.delay = time.Hour },
-		"for the next try":   func(ca *fakeCAServer) { ca.nextErrors = []error{status.Error(codes.Unavailable, "no")} },
-		"for the next round": func(ca *fakeCAServer) { ca.nextErrors = []error{status.Error(codes.Unauthenticated, "no")} },
-		"for the renewal":    func(*fakeCAServer) {},
+		"for an answer":    func(ca *fakeCAServer) { ca.delay = time.Hour },
+		"for the next try": func(ca *fakeCAServer) { ca.nextErrors = []error{status.Error(codes.Unavailable, "no")} },
+		"for the next round": func(ca *fakeCAServer) {
+			ca.nextErrors = []error{status.Error(codes.Unauthenticated, "no")}
+		},
+		"for the renewal": func(*fakeCAServer) {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
@@ -265,13 +282,27 @@ func TestMissingInputsPreventCARequest(t *testing.T) {
 		prepare func(*testing.T, *csrSource)
 		err     string
 	}{
-		"no root":  {func(t *testing.T, c *csrSource) { removeFile(t, c.rootDir, istiodRootFile) }, "no root certificate to verify the CA"},
-		"no token": {func(t *testing.T, c *csrSource) { removeFile(t, c.rootDir, defaultTokenFile) }, "Unavailable desc = reading the service account token"},
+		"no root": {
+			func(t *testing.T, c *csrSource) { removeFile(t, c.rootDir, istiodRootFile) },
+			"no root certificate to verify the CA",
+		},
+		"no token": {
+			func(t *testing.T, c *csrSource) { removeFile(t, c.rootDir, defaultTokenFile) },
+			"Unavailable desc = reading the service account token",
+		},
 		"an optional token that cannot be read": {
-			func(_ *testing.T, c *csrSource) { c.TokenOptional, c.tokenPath = true, c.rootDir }, "reading the service account token"},
-		"a named root that is not there": {func(_ *testing.T, c *csrSource) { c.RootCA = "none.pem" }, "none.pem: no such file"},
-		"an address that is none":        {func(_ *testing.T, c *csrSource) { c.Address = "%zz:15012" }, `CA address "%zz:15012"`},
-		"a key that cannot be made":      {func(_ *testing.T, c *csrSource) { c.Key = KeyKind{RSABits: 1024} }, "generating the workload key: invalid WORKLOAD_RSA_KEY_SIZE"},
+			func(_ *testing.T, c *csrSource) { c.TokenOptional, c.tokenPath = true, c.rootDir },
+			"reading the service account token"},
+		"a named root that is not there": {
+			func(_ *testing.T, c *csrSource) { c.RootCA = "none.pem" }, "none.pem: no such file",
+		},
+		"an address that is none": {
+			func(_ *testing.T, c *csrSource) { c.Address = "%zz:15012" }, `CA address "%zz:15012"`,
+		},
+		"a key that cannot be made": {
+			func(_ *testing.T, c *csrSource) { c.Key = KeyKind{RSABits: 1024} },
+			"generating the workload key: invalid WORKLOAD_RSA_KEY_SIZE",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
@@ -338,7 +369,8 @@ func TestOutputCertsWritesIssuedFiles(t *testing.T) {
 		read := func(name string) []byte { return testutil.Must(os.ReadFile(filepath.Join(s.source.outputDir, name))) }
 		pair, _, err := parseKeyPair(read(certChainFile), read(keyFile))
 		wantError(t, err, "")
-		if pair.Leaf.SerialNumber.String() != workloadSerial(s.store) || string(read(rootCertFile)) != string(s.ca.ca.pem) {
+		if pair.Leaf.SerialNumber.String() != workloadSerial(s.store) ||
+			string(read(rootCertFile)) != string(s.ca.ca.pem) {
 			t.Error("the files are not what is in use")
 		}
 
@@ -351,7 +383,8 @@ func TestOutputCertsWritesIssuedFiles(t *testing.T) {
 // The sizes of RSA keys that peers accept.
 func TestRSAKeySizeLimits(t *testing.T) {
 	for kind, want := range map[KeyKind]string{
-		{RSABits: 2047}: "invalid WORKLOAD_RSA_KEY_SIZE 2047", {RSABits: 2048}: "", {RSABits: 8192}: "", {RSABits: 8193}: "invalid WORKLOAD_RSA_KEY_SIZE 8193", {ECDSA: true, RSABits: 1024}: "",
+		{RSABits: 2047}: "invalid WORKLOAD_RSA_KEY_SIZE 2047", {RSABits: 2048}: "", {RSABits: 8192}: "",
+		{RSABits: 8193}: "invalid WORKLOAD_RSA_KEY_SIZE 8193", {ECDSA: true, RSABits: 1024}: "",
 	} {
 		_, err := kind.validatedRSABits()
 		wantError(t, err, want)

@@ -28,7 +28,8 @@ type sanMatcher struct {
 func (m sanMatcher) matches(c *x509.Certificate) bool {
 	for _, kind := range m.sanTypes {
 		for _, name := range sansOfType(c, kind) {
-			if m.pattern.Match(name) || kind == tlsv3.SubjectAltNameMatcher_DNS && m.exact != "" && dnsNameMatch(m.exact, name) {
+			if m.pattern.Match(name) ||
+				kind == tlsv3.SubjectAltNameMatcher_DNS && m.exact != "" && dnsNameMatch(m.exact, name) {
 				return true
 			}
 		}
@@ -55,7 +56,8 @@ func sansOfType(c *x509.Certificate, kind tlsv3.SubjectAltNameMatcher_SanType) (
 // newSANMatcher compiles one entry of match_typed_subject_alt_names.
 func newSANMatcher(path string, m *tlsv3.SubjectAltNameMatcher) (sanMatcher, error) {
 	if !slices.Contains(allSANTypes, m.GetSanType()) {
-		return sanMatcher{}, fieldErrorf(path+".san_type", "%v cannot be matched; use URI, DNS, EMAIL or IP_ADDRESS", m.GetSanType())
+		return sanMatcher{},
+			fieldErrorf(path+".san_type", "%v cannot be matched; use URI, DNS, EMAIL or IP_ADDRESS", m.GetSanType())
 	}
 	return compileSANMatcher(path+".matcher", m.GetMatcher(), m.GetSanType())
 }
@@ -66,7 +68,9 @@ var allSANTypes = []tlsv3.SubjectAltNameMatcher_SanType{
 	tlsv3.SubjectAltNameMatcher_EMAIL, tlsv3.SubjectAltNameMatcher_IP_ADDRESS,
 }
 
-func compileSANMatcher(path string, m *matcherv3.StringMatcher, kinds ...tlsv3.SubjectAltNameMatcher_SanType) (sanMatcher, error) {
+func compileSANMatcher(
+	path string, m *matcherv3.StringMatcher, kinds ...tlsv3.SubjectAltNameMatcher_SanType,
+) (sanMatcher, error) {
 	out := sanMatcher{sanTypes: kinds, exact: m.GetExact()}
 	switch p := m.GetMatchPattern().(type) {
 	case *matcherv3.StringMatcher_Exact:
@@ -80,7 +84,8 @@ func compileSANMatcher(path string, m *matcherv3.StringMatcher, kinds ...tlsv3.S
 	case *matcherv3.StringMatcher_SafeRegex:
 		expr := p.SafeRegex.GetRegex()
 		if len(expr) > maxRegexSize {
-			return out, fieldErrorf(path+".safe_regex", "is too long: %d bytes, but the limit is %d", len(expr), maxRegexSize)
+			return out, fieldErrorf(path+".safe_regex", "is too long: %d bytes, but the limit is %d",
+				len(expr), maxRegexSize)
 		}
 		re, err := authz.Regex(expr)
 		if err != nil {

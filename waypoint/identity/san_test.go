@@ -15,7 +15,8 @@ import (
 // Which names of a certificate a matcher takes: it looks at its own kind alone, and compares the whole name.
 func TestSANMatcher(t *testing.T) {
 	chain, _ := newTestCA(t, "mesh", nil).issue(t, leafSpec{
-		dns: []string{"api.example.com", "*.wild.example.com"}, ips: []net.IP{net.IPv4(10, 0, 0, 1)}, uris: []string{"spiffe://td/ns/a/sa/b"},
+		dns: []string{"api.example.com", "*.wild.example.com"}, ips: []net.IP{net.IPv4(10, 0, 0, 1)},
+		uris: []string{"spiffe://td/ns/a/sa/b"},
 	})
 	c := testutil.Must(parseCertificates(chain))[0]
 	c.EmailAddresses = []string{"joe@example.com"}
@@ -24,15 +25,23 @@ func TestSANMatcher(t *testing.T) {
 		kind, pattern string
 		want          bool
 	}{
-		{"URI", `"exact":"spiffe://td/ns/a/sa/b"`, true}, {"URI", `"exact":"spiffe://td/ns/a/sa/B"`, false}, {"URI", `"exact":"spiffe://td/ns/a/sa/B","ignore_case":true`, true},
-		{"URI", `"prefix":"spiffe://td/"`, true}, {"URI", `"prefix":"spiffe://tx/"`, false}, {"URI", `"prefix":"SPIFFE://TD/","ignore_case":true`, true},
-		{"URI", `"suffix":"/sa/b"`, true}, {"URI", `"suffix":"/sa"`, false}, {"URI", `"contains":"/ns/a/"`, true}, {"URI", `"contains":"/ns/b/"`, false},
-		{"URI", `"safe_regex":{"regex":"spiffe://td/.*"}`, true}, {"URI", `"safe_regex":{"regex":"spiffe://td/"}`, false}, {"URI", `"safe_regex":{"regex":"x|spiffe"}`, false},
+		{"URI", `"exact":"spiffe://td/ns/a/sa/b"`, true}, {"URI", `"exact":"spiffe://td/ns/a/sa/B"`, false},
+		{"URI", `"exact":"spiffe://td/ns/a/sa/B","ignore_case":true`, true},
+		{"URI", `"prefix":"spiffe://td/"`, true}, {"URI", `"prefix":"spiffe://tx/"`, false},
+		{"URI", `"prefix":"SPIFFE://TD/","ignore_case":true`, true},
+		{"URI", `"suffix":"/sa/b"`, true}, {"URI", `"suffix":"/sa"`, false}, {"URI", `"contains":"/ns/a/"`, true},
+		{"URI", `"contains":"/ns/b/"`, false},
+		{"URI", `"safe_regex":{"regex":"spiffe://td/.*"}`, true},
+		{"URI", `"safe_regex":{"regex":"spiffe://td/"}`, false}, {"URI", `"safe_regex":{"regex":"x|spiffe"}`, false},
 		{"URI", `"exact":"api.example.com"`, false},
-		{"DNS", `"exact":"api.example.com"`, true}, {"DNS", `"exact":"API.example.com"`, true}, {"DNS", `"exact":"a.wild.example.com"`, true}, {"DNS", `"exact":"a.b.wild.example.com"`, false},
-		{"DNS", `"exact":"www.api.example.com"`, false}, {"DNS", `"exact":"wild.example.com"`, false}, {"DNS", `"exact":".wild.example.com"`, false}, {"DNS", `"prefix":"a.wild"`, false}, {"DNS", `"exact":"joe@example.com"`, false},
+		{"DNS", `"exact":"api.example.com"`, true}, {"DNS", `"exact":"API.example.com"`, true},
+		{"DNS", `"exact":"a.wild.example.com"`, true}, {"DNS", `"exact":"a.b.wild.example.com"`, false},
+		{"DNS", `"exact":"www.api.example.com"`, false}, {"DNS", `"exact":"wild.example.com"`, false},
+		{"DNS", `"exact":".wild.example.com"`, false}, {"DNS", `"prefix":"a.wild"`, false},
+		{"DNS", `"exact":"joe@example.com"`, false},
 		{"EMAIL", `"exact":"joe@example.com"`, true}, {"EMAIL", `"exact":"jim@example.com"`, false},
-		{"IP_ADDRESS", `"exact":"10.0.0.1"`, true}, {"IP_ADDRESS", `"exact":"10.0.0.2"`, false}, {"IP_ADDRESS", `"exact":"api.example.com"`, false},
+		{"IP_ADDRESS", `"exact":"10.0.0.1"`, true}, {"IP_ADDRESS", `"exact":"10.0.0.2"`, false},
+		{"IP_ADDRESS", `"exact":"api.example.com"`, false},
 	} {
 		p := &tlsv3.SubjectAltNameMatcher{}
 		if err := protojson.Unmarshal([]byte(`{"san_type":"`+m.kind+`","matcher":{`+m.pattern+`}}`), p); err != nil {
@@ -47,17 +56,22 @@ func TestSANMatcher(t *testing.T) {
 		}
 	}
 	for host, want := range map[string]bool{
-		"api.example.com": true, "API.EXAMPLE.COM": true, "x.wild.example.com": true, "web.example.com": false, "www.api.example.com": false, "example.": false, "10.0.0.1": true, "10.0.0.2": false, "::ffff:10.0.0.1": true, "": false,
+		"api.example.com": true, "API.EXAMPLE.COM": true, "x.wild.example.com": true, "web.example.com": false,
+		"www.api.example.com": false, "example.": false, "10.0.0.1": true, "10.0.0.2": false,
+		"::ffff:10.0.0.1": true, "": false,
 	} {
 		if got := hostMatches(c, host); got != want {
 			t.Errorf("host %q: %v", host, got)
 		}
 	}
 	for text, want := range map[string]string{
-		`{"san_type":"OTHER_NAME","matcher":{"exact":"a"}}`: "cannot be matched", `{"san_type":"URI"}`: "must use exact, prefix", `{"san_type":"URI","matcher":{"safe_regex":{"regex":"("}}}`: "invalid regular expression",
-		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"a)|(b"}}}`:                                       "invalid regular expression",
-		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"` + strings.Repeat("a", maxRegexSize+1) + `"}}}`: "is too long",
-		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"` + strings.Repeat("a", maxRegexSize) + `"}}}`:   "",
+		`{"san_type":"OTHER_NAME","matcher":{"exact":"a"}}`: "cannot be matched",
+		`{"san_type":"URI"}`: "must use exact, prefix",
+		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"("}}}`:     "invalid regular expression",
+		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"a)|(b"}}}`: "invalid regular expression",
+		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"` + strings.Repeat("a", maxRegexSize+1) +
+			`"}}}`: "is too long",
+		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"` + strings.Repeat("a", maxRegexSize) + `"}}}`: "",
 	} {
 		p := &tlsv3.SubjectAltNameMatcher{}
 		if err := protojson.Unmarshal([]byte(text), p); err != nil {

@@ -40,7 +40,8 @@ func (s *sdsSource) String() string { return "SDS server at " + s.socket }
 
 // Run implements [Source]. Until the server knows this workload, and while it is away, it is asked again.
 func (s *sdsSource) Run(ctx context.Context, store *Store) error {
-	conn, err := grpc.NewClient("unix:"+s.socket, append([]grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, s.dialOptions...)...)
+	conn, err := grpc.NewClient("unix:"+s.socket,
+		append([]grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, s.dialOptions...)...)
 	if err != nil {
 		return err
 	}
@@ -61,7 +62,8 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 					failures = 0
 				}
 				wait := backoffDelay(failures, maxStartupBackoff)
-				s.log.Warn("failed to get a secret from the SDS server; retrying", "secret", name, "socket", s.socket, "in", wait.Round(time.Millisecond), "error", addSDSHint(err))
+				s.log.Warn("failed to get a secret from the SDS server; retrying", "secret", name, "socket", s.socket,
+					"in", wait.Round(time.Millisecond), "error", addSDSHint(err))
 				_ = sleepContext(ctx, wait) // the loop sees its end
 			}
 		})
@@ -74,13 +76,16 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 func addSDSHint(err error) error {
 	switch grpcstatus.Code(err) {
 	case codes.InvalidArgument, codes.PermissionDenied:
-		return fmt.Errorf("%w (check that the workload is registered: SPIRE needs a ClusterSPIFFEID or an entry that selects this pod)", err)
+		return fmt.Errorf("%w (check that the workload is registered: SPIRE needs a ClusterSPIFFEID or an entry "+
+			"that selects this pod)", err)
 	}
 	return err
 }
 
 // follow keeps one secret current for as long as its stream lasts. got tells whether the server has sent one that is good.
-func (s *sdsSource) streamSecret(ctx context.Context, client secretv3.SecretDiscoveryServiceClient, name string, apply func(*tlsv3.Secret) error) (applied bool, err error) {
+func (s *sdsSource) streamSecret(
+	ctx context.Context, client secretv3.SecretDiscoveryServiceClient, name string, apply func(*tlsv3.Secret) error,
+) (applied bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := client.StreamSecrets(ctx)
@@ -97,9 +102,13 @@ func (s *sdsSource) streamSecret(ctx context.Context, client secretv3.SecretDisc
 		if err != nil {
 			return applied, err
 		}
-		request = &discoveryv3.DiscoveryRequest{TypeUrl: secretTypeURL, ResourceNames: []string{name}, ResponseNonce: response.GetNonce(), VersionInfo: request.GetVersionInfo()}
+		request = &discoveryv3.DiscoveryRequest{
+			TypeUrl: secretTypeURL, ResourceNames: []string{name}, ResponseNonce: response.GetNonce(),
+			VersionInfo: request.GetVersionInfo(),
+		}
 		if err := applySDSResponse(response, name, apply); err != nil {
-			s.log.Error("failed to apply a secret from the SDS server; keeping the previous one", "secret", name, "error", err)
+			s.log.Error("failed to apply a secret from the SDS server; keeping the previous one", "secret",
+				name, "error", err)
 			request.ErrorDetail = &status.Status{Code: int32(codes.InvalidArgument), Message: err.Error()}
 			continue
 		}
@@ -171,7 +180,9 @@ const socketPollInterval = 100 * time.Millisecond
 func findSDSSocket(c SourceConfig) (socket string, found bool, err error) {
 	name := cmp.Or(c.SDSSocket, defaultSDSSocket)
 	if filepath.Base(name) != name {
-		return "", false, fmt.Errorf("invalid WORKLOAD_IDENTITY_SOCKET_FILE %q: must be the name of a file in ./%s, without a directory", name, sdsSocketDir)
+		return "", false,
+			fmt.Errorf("invalid WORKLOAD_IDENTITY_SOCKET_FILE %q: must be the name of a file in ./%s, without "+
+				"a directory", name, sdsSocketDir)
 	}
 	dir := filepath.Join(c.Root, sdsSocketDir)
 	if socket, err = filepath.Abs(filepath.Join(dir, name)); err != nil {

@@ -27,7 +27,9 @@ import (
 )
 
 func newSDSResponse(version string, sec *tlsv3.Secret) *discoveryv3.DiscoveryResponse {
-	return &discoveryv3.DiscoveryResponse{VersionInfo: version, Nonce: "n" + version, Resources: []*anypb.Any{testutil.Must(anypb.New(sec))}}
+	return &discoveryv3.DiscoveryResponse{
+		VersionInfo: version, Nonce: "n" + version, Resources: []*anypb.Any{testutil.Must(anypb.New(sec))},
+	}
 }
 
 // fickleAgent is an SDS server that ends the streams for the certificate with one code after the other; with OK it sends the certificate first.
@@ -95,7 +97,8 @@ func TestSDSReconnectDelays(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Minute, cancel)
 		wantError(t, (&sdsSource{socket: "/%zz", dialOptions: options}).Run(ctx, store), "invalid URL escape")
-		wantError(t, (&sdsSource{socket: "/socket", log: log.logger(), dialOptions: options}).Run(ctx, store), "context canceled")
+		wantError(t, (&sdsSource{socket: "/socket", log: log.logger(), dialOptions: options}).Run(ctx, store),
+			"context canceled")
 		wantError(t, store.SecretError(WorkloadCertificate), "")
 		log.wantLines(t, logged...)
 		a.mu.Lock()
@@ -121,7 +124,9 @@ type scriptedStream struct {
 	sent      []string
 }
 
-func (s *scriptedStream) StreamSecrets(context.Context, ...grpc.CallOption) (secretv3.SecretDiscoveryService_StreamSecretsClient, error) {
+func (s *scriptedStream) StreamSecrets(
+	context.Context, ...grpc.CallOption,
+) (secretv3.SecretDiscoveryService_StreamSecretsClient, error) {
 	if s.closed {
 		return nil, errors.New("no connection")
 	}
@@ -133,7 +138,8 @@ func (s *scriptedStream) Send(r *discoveryv3.DiscoveryRequest) error {
 		return io.EOF
 	}
 	detail := r.GetErrorDetail()
-	s.sent = append(s.sent, fmt.Sprintf("%s/%s/%v/%s", r.GetVersionInfo(), r.GetResponseNonce(), codes.Code(detail.GetCode()), detail.GetMessage()))
+	s.sent = append(s.sent, fmt.Sprintf("%s/%s/%v/%s", r.GetVersionInfo(), r.GetResponseNonce(),
+		codes.Code(detail.GetCode()), detail.GetMessage()))
 	return nil
 }
 
@@ -154,28 +160,38 @@ func (s *scriptedStream) Recv() (*discoveryv3.DiscoveryResponse, error) {
 func TestSDSAckAndNack(t *testing.T) {
 	type answers = []*discoveryv3.DiscoveryResponse
 	good, bad := newSDSResponse("1", &tlsv3.Secret{Name: "a"}), newSDSResponse("2", &tlsv3.Secret{Name: "b"})
-	const subscribe, ack, nack, gone = "//OK/", "1/n1/OK/", `/n2/InvalidArgument/the response does not contain secret "a"`, "the server has gone"
+	const subscribe, ack, nack, gone = "//OK/", "1/n1/OK/",
+		`/n2/InvalidArgument/the response does not contain secret "a"`, "the server has gone"
 	for name, c := range map[string]struct {
 		stream scriptedStream
 		sent   []string // version/nonce/code/reason
 		got    bool
 		err    string
 	}{
-		"no stream":                       {scriptedStream{closed: true}, nil, false, "no connection"},
-		"it ends before the request":      {scriptedStream{}, nil, false, gone},
-		"it ends without an answer":       {scriptedStream{maxSends: 9}, []string{subscribe}, false, gone},
-		"a bad secret":                    {scriptedStream{maxSends: 9, responses: answers{bad}}, []string{subscribe, nack}, false, gone},
-		"a good one, then a bad one":      {scriptedStream{maxSends: 9, responses: answers{good, bad}}, []string{subscribe, ack, "1" + nack}, true, gone},
-		"it ends before the confirmation": {scriptedStream{maxSends: 1, responses: answers{good}}, []string{subscribe}, true, gone},
+		"no stream":                  {scriptedStream{closed: true}, nil, false, "no connection"},
+		"it ends before the request": {scriptedStream{}, nil, false, gone},
+		"it ends without an answer":  {scriptedStream{maxSends: 9}, []string{subscribe}, false, gone},
+		"a bad secret": {
+			scriptedStream{maxSends: 9, responses: answers{bad}}, []string{subscribe, nack}, false, gone,
+		},
+		"a good one, then a bad one": {
+			scriptedStream{maxSends: 9, responses: answers{good, bad}},
+			[]string{subscribe, ack, "1" + nack}, true, gone,
+		},
+		"it ends before the confirmation": {
+			scriptedStream{maxSends: 1, responses: answers{good}}, []string{subscribe}, true, gone,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var log logBuffer
-			got, err := (&sdsSource{log: log.logger()}).streamSecret(t.Context(), &c.stream, "a", func(*tlsv3.Secret) error { return nil })
+			got, err := (&sdsSource{log: log.logger()}).streamSecret(t.Context(), &c.stream, "a",
+				func(*tlsv3.Secret) error { return nil })
 			wantError(t, err, c.err)
 			if got != c.got || !slices.Equal(c.stream.sent, c.sent) {
 				t.Errorf("got a secret: %t, sent %q; want %t, %q", got, c.stream.sent, c.got, c.sent)
 			}
-			if logged, refused := strings.Contains(log.String(), "failed to apply"), strings.Contains(fmt.Sprint(c.sent), nack); logged != refused {
+			if logged, refused := strings.Contains(log.String(), "failed to apply"),
+				strings.Contains(fmt.Sprint(c.sent), nack); logged != refused {
 				t.Errorf("the log has %q", log.String())
 			}
 		})
@@ -197,10 +213,14 @@ func TestSDSSocketTimeout(t *testing.T) {
 			dir := filepath.Join(root, sdsSocketDir)
 			wantError(t, os.MkdirAll(dir, 0o700), "")
 			listening := make(chan net.Listener, 1)
-			server := time.AfterFunc(c.appearsAfter, func() { listening <- testutil.Must(net.Listen("unix", filepath.Join(dir, defaultSDSSocket))) })
+			server := time.AfterFunc(c.appearsAfter, func() {
+				listening <- testutil.Must(net.Listen("unix", filepath.Join(dir, defaultSDSSocket)))
+			})
 			start := time.Now()
 			got := testutil.Must(NewSource(SourceConfig{Root: root, SDSTimeout: time.Second,
-				CSR: CSRConfig{Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c"}})).String()
+				CSR: CSRConfig{
+					Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c",
+				}})).String()
 			if d := time.Since(start); d != c.waits || !strings.HasPrefix(got, c.source) {
 				t.Errorf("%q after %v, want %q after %v", got, d, c.source, c.waits)
 			}

@@ -116,10 +116,14 @@ func (a *fakeSPIREAgent) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 		case <-over:
 			return nil
 		}
-		response := &discoveryv3.DiscoveryResponse{TypeUrl: last.GetTypeUrl(), VersionInfo: version, Nonce: fmt.Sprintf("%s-%d", version, time.Now().UnixNano())}
+		response := &discoveryv3.DiscoveryResponse{
+			TypeUrl: last.GetTypeUrl(), VersionInfo: version,
+			Nonce: fmt.Sprintf("%s-%d", version, time.Now().UnixNano()),
+		}
 		for _, name := range last.GetResourceNames() {
 			if secrets[name] == nil {
-				return status.Errorf(codes.InvalidArgument, "workload is not authorized for the requested identities %q", name)
+				return status.Errorf(codes.InvalidArgument,
+					"workload is not authorized for the requested identities %q", name)
 			}
 			response.Resources = append(response.Resources, testutil.Must(anypb.New(secrets[name])))
 		}
@@ -148,11 +152,15 @@ func (a *fakeSPIREAgent) listen(t *testing.T, socket string) (end func()) {
 func newSPIFFEBundleSecret(domains map[string][]byte) *tlsv3.Secret {
 	config := &tlsv3.SPIFFECertValidatorConfig{}
 	for name, pem := range domains {
-		config.TrustDomains = append(config.TrustDomains, &tlsv3.SPIFFECertValidatorConfig_TrustDomain{Name: name, TrustBundle: inlineDataSource(pem)})
+		config.TrustDomains = append(config.TrustDomains,
+			&tlsv3.SPIFFECertValidatorConfig_TrustDomain{Name: name, TrustBundle: inlineDataSource(pem)})
 	}
-	return &tlsv3.Secret{Name: TrustBundle, Type: &tlsv3.Secret_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{
-		CustomValidatorConfig: &corev3.TypedExtensionConfig{Name: "envoy.tls.cert_validator.spiffe", TypedConfig: testutil.Must(anypb.New(config))},
-	}}}
+	return &tlsv3.Secret{Name: TrustBundle,
+		Type: &tlsv3.Secret_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{
+			CustomValidatorConfig: &corev3.TypedExtensionConfig{
+				Name: "envoy.tls.cert_validator.spiffe", TypedConfig: testutil.Must(anypb.New(config)),
+			},
+		}}}
 }
 
 // SPIRE's agent gives a workload its certificate, and the next one, also after it was away.
@@ -162,7 +170,10 @@ func TestSPIRECertificateRotation(t *testing.T) {
 	socket := filepath.Join(dir, sdsSocketDir, "socket")
 	a := &fakeSPIREAgent{changed: make(chan struct{}), ackedVersions: map[string]string{}}
 	end := a.listen(t, socket)
-	source := testutil.Must(NewSource(SourceConfig{Root: dir, Log: slog.New(slog.DiscardHandler), Node: &corev3.Node{Id: "waypoint~10.0.0.1~w.shop~shop.svc.cluster.local"}}))
+	source := testutil.Must(NewSource(SourceConfig{
+		Root: dir, Log: slog.New(slog.DiscardHandler),
+		Node: &corev3.Node{Id: "waypoint~10.0.0.1~w.shop~shop.svc.cluster.local"},
+	}))
 	store := NewStore(StoreOptions{Root: dir})
 	defer store.Close()
 	ctx, cancel := context.WithCancel(t.Context())

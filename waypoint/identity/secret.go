@@ -73,10 +73,12 @@ func parseTLSCertificate(root, path string, c *tlsv3.TlsCertificate) (*tls.Certi
 			c.GetPrivateKeyProvider().GetProviderName())
 	}
 	if c.GetPassword() != nil {
-		return nil, nil, fieldErrorf(path+".password", "encrypted private keys are not supported; store the key unencrypted")
+		return nil, nil,
+			fieldErrorf(path+".password", "encrypted private keys are not supported; store the key unencrypted")
 	}
 	if c.GetPkcs12() != nil {
-		return nil, nil, fieldErrorf(path+".pkcs12", "not supported; provide certificate_chain and private_key in PEM format")
+		return nil, nil,
+			fieldErrorf(path+".pkcs12", "not supported; provide certificate_chain and private_key in PEM format")
 	}
 	chain, err := readDataSource(root, c.GetCertificateChain())
 	if err != nil {

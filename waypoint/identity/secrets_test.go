@@ -79,8 +79,10 @@ func TestSecretChangeDetection(t *testing.T) {
 	} {
 		now = now.Add(time.Minute)
 		writeFile(t, c.ca.pem, s.rootDir, "ca.pem")
-		wantError(t, s.SetXDSSecret("roots", c.version, parseSecretJSON(t, `{"validation_context": {"trusted_ca": {"filename": "ca.pem"}`+c.more+`}}`)), "")
-		if st := listedStatus(s, "roots"); st.LastUpdated.Equal(now) != c.changed || st.Version != c.version || st.Warming {
+		wantError(t, s.SetXDSSecret("roots", c.version,
+			parseSecretJSON(t, `{"validation_context": {"trusted_ca": {"filename": "ca.pem"}`+c.more+`}}`)), "")
+		if st := listedStatus(s, "roots"); st.LastUpdated.Equal(now) != c.changed ||
+			st.Version != c.version || st.Warming {
 			t.Errorf("%s: %+v", c.what, st)
 		}
 		if c.changed {
@@ -132,11 +134,17 @@ func TestInvalidXDSSecretsAreRejected(t *testing.T) {
 		{"file-root:a", roots + `}}`, "reserved for a local secret"},
 		{"file-cert:a~b", roots + `}}`, "reserved for a local secret"},
 		{"a", `{}`, `secret "a": type: <nil> is not supported`},
-		{"a", roots + `, "trust_chain_verification": "ACCEPT_UNTRUSTED"}}`, `secret "a": validation_context.trust_chain_verification: `},
+		{
+			"a", roots + `, "trust_chain_verification": "ACCEPT_UNTRUSTED"}}`,
+			`secret "a": validation_context.trust_chain_verification: `,
+		},
 		{"a", `{"validation_context": {"trusted_ca": {"filename": "none.pem"}}}`, "none.pem: no such file"},
 		{"a", roots + `, "crl": {"filename": "none.pem"}}}`, "none.pem: no such file"},
 		{"a", `{"validation_context": {"trusted_ca": {}}}`, "trusted_ca: no PEM certificate"},
-		{"a", `{"tls_certificate": {"private_key_provider": {"provider_name": "qat", "fallback": true}}}`, `provider "qat" is not available`},
+		{
+			"a", `{"tls_certificate": {"private_key_provider": {"provider_name": "qat", "fallback": true}}}`,
+			`provider "qat" is not available`,
+		},
 	} {
 		wantError(t, s.SetXDSSecret(c.name, "1", parseSecretJSON(t, c.text)), c.err)
 		if s.Ready(c.name) {
@@ -150,7 +158,8 @@ func TestKeyProviderIsRedactedInDump(t *testing.T) {
 	chain, key := newTestCA(t, "mesh", nil).issue(t, leafSpec{})
 	const begin = `{"tls_certificate": {"private_key_provider": {"provider_name": "qat", "fallback": true`
 	certificate := `"certificate_chain": {"inline_string": ` + quoteJSON(chain) + `}`
-	in := parseSecretJSON(t, begin+`, "typed_config": {"@type": "type.googleapis.com/google.protobuf.Empty"}}, `+certificate+`,
+	in := parseSecretJSON(t,
+		begin+`, "typed_config": {"@type": "type.googleapis.com/google.protobuf.Empty"}}, `+certificate+`,
 		"private_key": {"inline_string": `+quoteJSON(key)+`, "watched_directory": {"path": "keys"}}}}`)
 	sent := proto.Clone(in)
 	s := NewStore(StoreOptions{})
@@ -180,7 +189,8 @@ func TestTrustBundleComposition(t *testing.T) {
 	wantVerify := func(ca *testCA, id, want string) {
 		t.Helper()
 		v := testutil.Must((&verifierSource{entry: s.getOrCreateEntry(TrustBundle, false)}).load())
-		wantError(t, v.verifyPeer(ca.issueChain(t, leafSpec{uris: []string{id}}), x509.ExtKeyUsageClientAuth, time.Now(), nil, nil), want)
+		wantError(t, v.verifyPeer(ca.issueChain(t, leafSpec{uris: []string{id}}), x509.ExtKeyUsageClientAuth,
+			time.Now(), nil, nil), want)
 	}
 	wantError(t, s.SetCRL([]byte("x")), "no PEM revocation list")
 	wantError(t, s.SetAnchors(unended(a)), "")
@@ -215,7 +225,8 @@ func TestTrustBundlePEMParsing(t *testing.T) {
 	block := func(kind string, der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}) }
 	odd := withNegativeSerial(t, ca.pem)
 	certs, skipped, err := parseRoots(slices.Concat(
-		block("PUBLIC KEY", ca.cert.Raw), ca.pem, odd, block("TRUSTED CERTIFICATE", ca.cert.Raw), block("X509 CERTIFICATE", ca.cert.Raw)))
+		block("PUBLIC KEY", ca.cert.Raw), ca.pem, odd, block("TRUSTED CERTIFICATE", ca.cert.Raw),
+		block("X509 CERTIFICATE", ca.cert.Raw)))
 	if err != nil || len(certs) != 3 || len(skipped) != 1 || !strings.HasPrefix(skipped[0], "certificate 2 (SHA-256 ") {
 		t.Errorf("%d roots, left out %q, %v", len(certs), skipped, err)
 	}

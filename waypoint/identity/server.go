@@ -38,16 +38,21 @@ func (s *Store) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, erro
 	case len(c.certs) == 0:
 		return nil, fieldErrorf(commonFieldPath+".tls_certificate_sds_secret_configs", "a server needs a certificate")
 	case !ctx.GetRequireClientCertificate().GetValue():
-		return nil, fieldErrorf("require_client_certificate", "must be true, because policies need the client's identity")
+		return nil, fieldErrorf("require_client_certificate",
+			"must be true, because policies need the client's identity")
 	case c.validation == nil:
-		return nil, fieldErrorf("require_client_certificate", "requires a validation context with trusted_ca, because an unverified certificate does not prove an identity")
+		return nil, fieldErrorf("require_client_certificate",
+			"requires a validation context with trusted_ca, because an unverified certificate does not prove "+
+				"an identity")
 	case !slices.Contains(c.alpn, hboneALPN):
 		return nil, fieldErrorf(commonFieldPath+".alpn_protocols", "must contain %q, but is %q", hboneALPN, c.alpn)
 	}
 	c.config = c.params.baseConfig(c.alpn)
 	// crypto/tls only collects the client's certificate; verify does what Envoy's validator would.
 	c.config.ClientAuth = tls.RequireAnyClientCert
-	c.config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return nil, c.checkClientHello(hello) }
+	c.config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		return nil, c.checkClientHello(hello)
+	}
 	c.config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return c.selectCertificate(hello.SupportsCertificate)
 	}
@@ -95,7 +100,8 @@ func (c *ServerContext) VerifyEstablished(cs tls.ConnectionState, handshake time
 		return errors.New("the client sent no server name, but require_sni is set")
 	case cs.Version < c.config.MinVersion || cs.Version > c.config.MaxVersion:
 		return fmt.Errorf("%s is not allowed", tls.VersionName(cs.Version))
-	case cs.Version < tls.VersionTLS13 && c.config.CipherSuites != nil && !slices.Contains(c.config.CipherSuites, cs.CipherSuite):
+	case cs.Version < tls.VersionTLS13 && c.config.CipherSuites != nil &&
+		!slices.Contains(c.config.CipherSuites, cs.CipherSuite):
 		return fmt.Errorf("cipher suite %s is not allowed", tls.CipherSuiteName(cs.CipherSuite))
 	}
 	return c.verify(cs, handshake)

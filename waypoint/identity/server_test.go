@@ -24,17 +24,29 @@ func TestHBONEClientRequirements(t *testing.T) {
 		client tls.Config
 		err    string
 	}{
-		"with a certificate of the mesh":    {``, tls.Config{Certificates: shows(ca, clientID), NextProtos: h2}, ""},
-		"without one":                       {``, tls.Config{NextProtos: h2}, "certificate"},
-		"with one of somebody else":         {``, tls.Config{Certificates: shows(other, clientID), NextProtos: h2}, "unknown authority"},
-		"with two identities":               {``, tls.Config{Certificates: shows(ca, clientID, waypointID), NextProtos: h2}, "exactly one URI SAN"},
-		"with another URI":                  {``, tls.Config{Certificates: shows(ca, "https://a.example"), NextProtos: h2}, "subject alternative names"},
-		"with another protocol":             {``, tls.Config{Certificates: shows(ca, clientID)}, `"h2" is required`},
-		"without a name, which is required": {`,"require_sni":true`, tls.Config{Certificates: shows(ca, clientID), NextProtos: h2}, "no SNI"},
-		"with a name, which is required":    {`,"require_sni":true`, tls.Config{Certificates: shows(ca, clientID), NextProtos: h2, ServerName: "a.example"}, ""},
+		"with a certificate of the mesh": {``, tls.Config{Certificates: shows(ca, clientID), NextProtos: h2}, ""},
+		"without one":                    {``, tls.Config{NextProtos: h2}, "certificate"},
+		"with one of somebody else": {
+			``, tls.Config{Certificates: shows(other, clientID), NextProtos: h2}, "unknown authority",
+		},
+		"with two identities": {
+			``, tls.Config{Certificates: shows(ca, clientID, waypointID), NextProtos: h2}, "exactly one URI SAN",
+		},
+		"with another URI": {
+			``, tls.Config{Certificates: shows(ca, "https://a.example"), NextProtos: h2}, "subject alternative names",
+		},
+		"with another protocol": {``, tls.Config{Certificates: shows(ca, clientID)}, `"h2" is required`},
+		"without a name, which is required": {
+			`,"require_sni":true`, tls.Config{Certificates: shows(ca, clientID), NextProtos: h2}, "no SNI",
+		},
+		"with a name, which is required": {
+			`,"require_sni":true`,
+			tls.Config{Certificates: shows(ca, clientID), NextProtos: h2, ServerName: "a.example"}, "",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			server := testutil.Must(s.ServerTLS(parseDownstreamContext(t, `{`+hboneCommonContextJSON+`, "require_client_certificate": true`+c.also+`}`)))
+			server := testutil.Must(s.ServerTLS(parseDownstreamContext(t,
+				`{`+hboneCommonContextJSON+`, "require_client_certificate": true`+c.also+`}`)))
 			c.client.InsecureSkipVerify = true //nolint:gosec // it is about the client
 			_, _, err, seen := runHandshake(t, server.Config(), &c.client)
 			wantError(t, err, c.err)
@@ -75,15 +87,18 @@ func TestReadDataSource(t *testing.T) {
 	writeFile(t, []byte("of a file"), root, "a.pem")
 	t.Setenv("CERTIFICATE", "of the environment")
 	for want, ds := range map[string]*corev3.DataSource{
-		"": nil, "bytes": inlineDataSource([]byte("bytes")), "text": {Specifier: &corev3.DataSource_InlineString{InlineString: "text"}},
-		"of a file": {Specifier: &corev3.DataSource_Filename{Filename: "a.pem"}}, "of the environment": {Specifier: &corev3.DataSource_EnvironmentVariable{EnvironmentVariable: "CERTIFICATE"}},
+		"": nil, "bytes": inlineDataSource([]byte("bytes")),
+		"text":               {Specifier: &corev3.DataSource_InlineString{InlineString: "text"}},
+		"of a file":          {Specifier: &corev3.DataSource_Filename{Filename: "a.pem"}},
+		"of the environment": {Specifier: &corev3.DataSource_EnvironmentVariable{EnvironmentVariable: "CERTIFICATE"}},
 	} {
 		if got, err := readDataSource(root, ds); err != nil || string(got) != want {
 			t.Errorf("%v: %q %v", ds, got, err)
 		}
 	}
 	for _, ds := range []*corev3.DataSource{
-		{Specifier: &corev3.DataSource_Filename{Filename: "b.pem"}}, {Specifier: &corev3.DataSource_Filename{Filename: "."}},
+		{Specifier: &corev3.DataSource_Filename{Filename: "b.pem"}},
+		{Specifier: &corev3.DataSource_Filename{Filename: "."}},
 		{Specifier: &corev3.DataSource_EnvironmentVariable{EnvironmentVariable: "NO_SUCH_CERTIFICATE"}},
 	} {
 		if got, err := readDataSource(root, ds); err == nil {

@@ -76,7 +76,9 @@ func NewSource(c SourceConfig) (Source, error) {
 	mounted := filepath.Join(c.Root, fileMountedDir)
 	var mountedParts credentialParts
 	if !isSameDir(resolveOutputDir(c), mounted) { // what this process writes itself is not mounted: it would never be renewed
-		mountedParts = credentialParts{keyPair: hasNonEmptyFiles(mounted, certChainFile, keyFile), roots: hasNonEmptyFiles(mounted, rootCertFile)}
+		mountedParts = credentialParts{
+			keyPair: hasNonEmptyFiles(mounted, certChainFile, keyFile), roots: hasNonEmptyFiles(mounted, rootCertFile),
+		}
 	}
 	if c.FileMounted || mountedParts == allCredentials {
 		return newFileSource(c, fileMountedDir, allCredentials), nil
@@ -176,7 +178,8 @@ func watchCRL(root string, log *slog.Logger, store *Store) {
 			err = store.SetCRL(pem)
 		}
 		if err != nil {
-			log.Error("failed to apply the certificate revocation list; keeping the previous one", "file", path, "error", err)
+			log.Error("failed to apply the certificate revocation list; keeping the previous one", "file",
+				path, "error", err)
 		}
 	}
 	load()

@@ -62,7 +62,10 @@ func (s *Store) Secrets() (out []SecretStatus) {
 func (e *secretEntry) status() SecretStatus {
 	sec, err := e.load()
 	if err != nil {
-		return SecretStatus{Name: e.name, Version: "uninitialized", Secret: &tlsv3.Secret{Name: e.name}, Warming: e.required.Load(), Err: err}
+		return SecretStatus{
+			Name: e.name, Version: "uninitialized", Secret: &tlsv3.Secret{Name: e.name},
+			Warming: e.required.Load(), Err: err,
+		}
 	}
 	return sec.SecretStatus
 }

@@ -108,7 +108,8 @@ func (e *secretEntry) load() (*secret, error) {
 	case p != nil:
 		cause = *p
 	case strings.HasPrefix(e.name, "invalid://"):
-		cause = errors.New("istiod could not resolve the secret reference; check the status of the BackendTLSPolicy or DestinationRule")
+		cause = errors.New("istiod could not resolve the secret reference; check the status of the " +
+			"BackendTLSPolicy or DestinationRule")
 	}
 	return nil, fmt.Errorf("secret %q is not ready: %w", e.name, cause)
 }
@@ -170,7 +171,8 @@ func (s *Store) MarkXDSSecretRemoved(name string) {
 	removedErr := errors.New("removed by the control plane")
 	e.notReadyErr.Store(&removedErr)
 	if e.current.Load() != nil {
-		s.log.Warn("istiod removed a secret that the configuration still refers to; keeping its last version", "secret", name)
+		s.log.Warn("istiod removed a secret that the configuration still refers to; keeping its last version",
+			"secret", name)
 	}
 }
 
@@ -187,14 +189,16 @@ func (s *Store) Retain(names []string) {
 // changed tells of a new version, without locks held.
 func (s *Store) announceVersion(sec *secret) {
 	for _, c := range sec.skippedRoots {
-		s.log.Warn("skipping an invalid root certificate; peers that depend on it will be rejected", "secret", sec.Name, "reason", c)
+		s.log.Warn("skipping an invalid root certificate; peers that depend on it will be rejected", "secret",
+			sec.Name, "reason", c)
 	}
 	s.notify(sec.Name)
 }
 
 func (e *secretEntry) set(sec *secret) (changed bool) {
 	old := e.current.Load()
-	if old != nil && old.Version == sec.Version && old.certDigest == sec.certDigest && proto.Equal(old.Secret, sec.Secret) {
+	if old != nil && old.Version == sec.Version && old.certDigest == sec.certDigest &&
+		proto.Equal(old.Secret, sec.Secret) {
 		return false
 	}
 	e.current.Store(sec)
@@ -205,12 +209,15 @@ func (e *secretEntry) set(sec *secret) (changed bool) {
 // SetWorkload replaces the workload certificate (`default`): a PEM chain, leaf first, and its key. On
 // error the old one stays.
 func (s *Store) SetWorkloadCertificate(chainPEM, keyPEM []byte) error {
-	return s.setSecret(WorkloadCertificate, contentVersion(chainPEM), newCertificateSecret(WorkloadCertificate, chainPEM, keyPEM))
+	return s.setSecret(WorkloadCertificate, contentVersion(chainPEM),
+		newCertificateSecret(WorkloadCertificate, chainPEM, keyPEM))
 }
 
 // all returns the entries sorted by name.
 func (s *Store) sortedEntries() []*secretEntry {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.SortedFunc(maps.Values(s.entries), func(a, b *secretEntry) int { return strings.Compare(a.name, b.name) })
+	return slices.SortedFunc(maps.Values(s.entries), func(a, b *secretEntry) int {
+		return strings.Compare(a.name, b.name)
+	})
 }

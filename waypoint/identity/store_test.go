@@ -47,8 +47,11 @@ func TestXDSSecrets(t *testing.T) {
 	if !s.Ready("kubernetes://ns/cred") {
 		t.Error("a refused update took the good version away")
 	}
-	wantError(t, s.SetXDSSecret(TrustBundle, "v1", newAnchorSecret(TrustBundle, ca.pem, nil)), "reserved for a local secret")
-	wantError(t, s.SetXDSSecret("x", "v1", &tlsv3.Secret{Type: &tlsv3.Secret_GenericSecret{GenericSecret: &tlsv3.GenericSecret{}}}), "generic_secret")
+	wantError(t, s.SetXDSSecret(TrustBundle, "v1", newAnchorSecret(TrustBundle, ca.pem, nil)),
+		"reserved for a local secret")
+	wantError(t, s.SetXDSSecret("x", "v1", &tlsv3.Secret{
+		Type: &tlsv3.Secret_GenericSecret{GenericSecret: &tlsv3.GenericSecret{}},
+	}), "generic_secret")
 
 	text := protojson.Format(s.Secrets()[1].Secret)
 	if strings.Contains(text, "PRIVATE KEY") || !strings.Contains(text, "W3JlZGFjdGVkXQ==") {
@@ -101,7 +104,9 @@ func TestTrustBundleMerges(t *testing.T) {
 		t.Errorf("%d anchors", n)
 	}
 	wantError(t, s.SetExtraAnchors([]string{"rubbish"}), "caCertificatesPem[0]: no PEM certificate")
-	if err := s.SetExtraAnchors([]string{"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"}); err == nil {
+	if err := s.SetExtraAnchors([]string{
+		"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
+	}); err == nil {
 		t.Error("a broken root was taken")
 	}
 	wantError(t, s.SetExtraAnchors(nil), "")
@@ -158,7 +163,8 @@ func TestSystemRoots(t *testing.T) {
 	defer s.Close()
 	s.Require(systemRootsName)
 	if s.Ready(systemRootsName) != present {
-		t.Errorf("ready is %v, a bundle is present: %v (%v)", s.Ready(systemRootsName), present, s.SecretError(systemRootsName))
+		t.Errorf("ready is %v, a bundle is present: %v (%v)", s.Ready(systemRootsName), present,
+			s.SecretError(systemRootsName))
 	}
 }
 
@@ -187,7 +193,9 @@ func TestFileSourceFollowsSymlinkSwap(t *testing.T) {
 		}
 	}
 	store := runSource(t, SourceConfig{Root: dir})
-	testutil.WaitFor(t, "mounted certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
+	testutil.WaitFor(t, "mounted certificate", func() bool {
+		return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle)
+	})
 	first := workloadSerial(store)
 	fill("..v2")
 	testutil.WaitFor(t, "replaced certificate", func() bool { return workloadSerial(store) != first })

@@ -90,7 +90,9 @@ func (ca *testCA) issue(t testing.TB, l leafSpec) (chain, key []byte) {
 
 func (ca *testCA) issueCRL(t testing.TB, revoked ...*big.Int) []byte {
 	t.Helper()
-	tmpl := &x509.RevocationList{Number: big.NewInt(1), ThisUpdate: time.Now().Add(-time.Minute), NextUpdate: time.Now().Add(time.Hour)}
+	tmpl := &x509.RevocationList{
+		Number: big.NewInt(1), ThisUpdate: time.Now().Add(-time.Minute), NextUpdate: time.Now().Add(time.Hour),
+	}
 	for _, s := range revoked {
 		tmpl.RevokedCertificateEntries = append(tmpl.RevokedCertificateEntries,
 			x509.RevocationListEntry{SerialNumber: s, RevocationTime: time.Now().Add(-time.Minute)})
@@ -128,7 +130,9 @@ func (l *logBuffer) wantLines(t testing.TB, texts ...string) {
 	l.mu.Unlock()
 	got := slices.Collect(strings.Lines(all))
 	has := func(line, text string) bool {
-		return !slices.ContainsFunc(strings.Split(text, "…"), func(part string) bool { return !strings.Contains(line, part) })
+		return !slices.ContainsFunc(strings.Split(text, "…"), func(part string) bool {
+			return !strings.Contains(line, part)
+		})
 	}
 	if !slices.EqualFunc(got, texts, has) {
 		t.Errorf("the log has\n%swant %q", all, texts)

@@ -19,7 +19,8 @@ const (
 
 func newHBONEServerContext(t testing.TB, s *Store) *ServerContext {
 	t.Helper()
-	return testutil.Must(s.ServerTLS(parseDownstreamContext(t, `{`+hboneCommonContextJSON+`, "require_client_certificate": true}`)))
+	return testutil.Must(s.ServerTLS(parseDownstreamContext(t,
+		`{`+hboneCommonContextJSON+`, "require_client_certificate": true}`)))
 }
 
 func TestHBONEServerVerifiesCertificate(t *testing.T) {
@@ -33,20 +34,58 @@ func TestHBONEServerVerifiesCertificate(t *testing.T) {
 		err  string
 	}{
 		{name: "good", ca: ca, leaf: leafSpec{uris: []string{clientID}}},
-		{name: "no extended key usage serves all roles", ca: ca, leaf: leafSpec{uris: []string{clientID}, usages: []x509.ExtKeyUsage{}}},
+		{
+			name: "no extended key usage serves all roles", ca: ca,
+			leaf: leafSpec{uris: []string{clientID}, usages: []x509.ExtKeyUsage{}},
+		},
 		{name: "wrong trust domain", ca: ca, leaf: leafSpec{uris: []string{"spiffe://evil.local/ns/app/sa/client"}},
 			err: `certificate of spiffe://evil.local/ns/app/sa/client rejected (subject alternative names)`},
-		{name: "trust domain as a prefix only", ca: ca, leaf: leafSpec{uris: []string{"spiffe://cluster.local.evil/ns/app/sa/client"}}, err: "subject alternative names"},
-		{name: "DNS name instead of URI", ca: ca, leaf: leafSpec{dns: []string{"spiffe.cluster.local"}}, err: "subject alternative names"},
+		{
+			name: "trust domain as a prefix only", ca: ca, leaf: leafSpec{
+				uris: []string{"spiffe://cluster.local.evil/ns/app/sa/client"},
+			}, err: "subject alternative names",
+		},
+		{
+			name: "DNS name instead of URI", ca: ca, leaf: leafSpec{dns: []string{"spiffe.cluster.local"}},
+			err: "subject alternative names",
+		},
 		{name: "unknown root", ca: other, leaf: leafSpec{uris: []string{clientID}}, err: "signed by unknown authority"},
-		{name: "expired", ca: ca, leaf: leafSpec{uris: []string{clientID}, notBefore: time.Now().Add(-time.Hour), notAfter: time.Now().Add(-time.Second)}, err: "expired"},
-		{name: "not yet valid", ca: ca, leaf: leafSpec{uris: []string{clientID}, notBefore: time.Now().Add(time.Hour), notAfter: time.Now().Add(2 * time.Hour)}, err: "not yet valid"},
-		{name: "server-only certificate", ca: ca, leaf: leafSpec{uris: []string{clientID}, usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}, err: "incompatible key usage"},
-		{name: "two identities", ca: ca, leaf: leafSpec{uris: []string{clientID, "spiffe://cluster.local/ns/app/sa/admin"}}, err: "exactly one URI SAN"},
-		{name: "no certificate", ca: ca, leaf: leafSpec{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.Certificates = nil }, err: "client didn't provide a certificate"},
-		{name: "no ALPN", ca: ca, leaf: leafSpec{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.NextProtos = nil }, err: `client offered ALPN [], but "h2" is required`},
-		{name: "http/1.1 only", ca: ca, leaf: leafSpec{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.NextProtos = []string{"http/1.1"} }, err: `"h2" is required`},
-		{name: "TLS 1.2", ca: ca, leaf: leafSpec{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }, err: "unsupported version"},
+		{
+			name: "expired", ca: ca, leaf: leafSpec{
+				uris: []string{clientID}, notBefore: time.Now().Add(-time.Hour), notAfter: time.Now().Add(-time.Second),
+			}, err: "expired",
+		},
+		{
+			name: "not yet valid", ca: ca, leaf: leafSpec{
+				uris: []string{clientID}, notBefore: time.Now().Add(time.Hour), notAfter: time.Now().Add(2 * time.Hour),
+			}, err: "not yet valid",
+		},
+		{
+			name: "server-only certificate", ca: ca, leaf: leafSpec{
+				uris: []string{clientID}, usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+			}, err: "incompatible key usage",
+		},
+		{
+			name: "two identities", ca: ca, leaf: leafSpec{
+				uris: []string{clientID, "spiffe://cluster.local/ns/app/sa/admin"},
+			}, err: "exactly one URI SAN",
+		},
+		{
+			name: "no certificate", ca: ca, leaf: leafSpec{uris: []string{clientID}},
+			cfg: func(c *tls.Config) { c.Certificates = nil }, err: "client didn't provide a certificate",
+		},
+		{
+			name: "no ALPN", ca: ca, leaf: leafSpec{uris: []string{clientID}},
+			cfg: func(c *tls.Config) { c.NextProtos = nil }, err: `client offered ALPN [], but "h2" is required`,
+		},
+		{
+			name: "http/1.1 only", ca: ca, leaf: leafSpec{uris: []string{clientID}},
+			cfg: func(c *tls.Config) { c.NextProtos = []string{"http/1.1"} }, err: `"h2" is required`,
+		},
+		{
+			name: "TLS 1.2", ca: ca, leaf: leafSpec{uris: []string{clientID}},
+			cfg: func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }, err: "unsupported version",
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			chain, key := tc.ca.issue(t, tc.leaf)
@@ -96,8 +135,12 @@ func TestHBONEClientVerifiesCertificate(t *testing.T) {
 			chain, key := tc.ca.issue(t, leafSpec{uris: []string{tc.id}})
 			var sni string
 			server := &tls.Config{
-				Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, NextProtos: tc.alpn, ClientAuth: tls.RequireAnyClientCert,
-				GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) { sni = h.ServerName; return nil, nil },
+				Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, NextProtos: tc.alpn,
+				ClientAuth: tls.RequireAnyClientCert,
+				GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
+					sni = h.ServerName
+					return nil, nil
+				},
 			}
 			srv, cli, _, cliErr := runHandshake(t, server, client.Config(ConnectionOptions{}))
 			wantError(t, cliErr, tc.err)
@@ -123,7 +166,8 @@ func TestRotationKeepsOpenConnections(t *testing.T) {
 	s := newWorkloadStore(t, ca, waypointID)
 	server := newHBONEServerContext(t, s)
 	peer := newWorkloadStore(t, ca, clientID)
-	client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t, `{`+hboneCommonContextJSON+`}`))).Config(ConnectionOptions{})
+	client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t,
+		`{`+hboneCommonContextJSON+`}`))).Config(ConnectionOptions{})
 
 	srv1, cli1, srvErr, cliErr := runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "")
@@ -158,7 +202,8 @@ func TestRotationKeepsOpenConnections(t *testing.T) {
 func TestNotReadyFailsClosed(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	peer := newWorkloadStore(t, ca, clientID)
-	client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t, `{`+hboneCommonContextJSON+`}`))).Config(ConnectionOptions{})
+	client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t,
+		`{`+hboneCommonContextJSON+`}`))).Config(ConnectionOptions{})
 	s := NewStore(StoreOptions{})
 	server := newHBONEServerContext(t, s)
 	_, _, srvErr, _ := runHandshake(t, server.Config(), client)
@@ -183,7 +228,9 @@ func TestClientWithoutCertificateFails(t *testing.T) {
 	wantError(t, s.SetAnchors(ca.pem), "")
 	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{`+hboneCommonContextJSON+`}`)))
 	chain, key := ca.issue(t, leafSpec{uris: []string{clientID}})
-	_, _, _, cliErr := runHandshake(t, &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}},
+	_, _, _, cliErr := runHandshake(t, &tls.Config{
+		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
+	},
 		client.Config(ConnectionOptions{}))
 	wantError(t, cliErr, `secret "default" is not ready`)
 }
@@ -193,7 +240,9 @@ func TestUpstreamSANVerification(t *testing.T) {
 	s := NewStore(StoreOptions{Root: t.TempDir()})
 	defer s.Close()
 	writeFile(t, ca.pem, s.rootDir, "ca.pem")
-	chain, key := ca.issue(t, leafSpec{dns: []string{"api.example.com", "*.wild.example.com"}, ips: []net.IP{net.IPv4(127, 0, 0, 1)}})
+	chain, key := ca.issue(t, leafSpec{
+		dns: []string{"api.example.com", "*.wild.example.com"}, ips: []net.IP{net.IPv4(127, 0, 0, 1)},
+	})
 	server := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}}
 	context := func(matcher, rest string) string {
 		return `{"common_tls_context": {"tls_params": {"tls_maximum_protocol_version": "TLSv1_3"}, "combined_validation_context": {"default_validation_context": {"match_typed_subject_alt_names": [` +
@@ -207,18 +256,37 @@ func TestUpstreamSANVerification(t *testing.T) {
 		{name: "chain alone"},
 		{name: "exact", matcher: `{"san_type": "DNS", "matcher": {"exact": "api.example.com"}}`},
 		{name: "exact by wildcard", matcher: `{"san_type": "DNS", "matcher": {"exact": "a.wild.example.com"}}`},
-		{name: "wildcard is one label", matcher: `{"san_type": "DNS", "matcher": {"exact": "a.b.wild.example.com"}}`, err: "none of"},
-		{name: "any of", matcher: `{"san_type": "URI", "matcher": {"exact": "api.example.com"}}, {"san_type": "DNS", "matcher": {"suffix": ".example.com"}}`},
+		{
+			name:    "wildcard is one label",
+			matcher: `{"san_type": "DNS", "matcher": {"exact": "a.b.wild.example.com"}}`, err: "none of",
+		},
+		{
+			name:    "any of",
+			matcher: `{"san_type": "URI", "matcher": {"exact": "api.example.com"}}, {"san_type": "DNS", "matcher": {"suffix": ".example.com"}}`,
+		},
 		{name: "kind matters", matcher: `{"san_type": "URI", "matcher": {"exact": "api.example.com"}}`, err: "none of"},
 		{name: "IP", matcher: `{"san_type": "IP_ADDRESS", "matcher": {"exact": "127.0.0.1"}}`},
-		{name: "contains, ignoring case", matcher: `{"san_type": "DNS", "matcher": {"contains": "EXAMPLE", "ignore_case": true}}`},
-		{name: "regex is anchored", matcher: `{"san_type": "DNS", "matcher": {"safe_regex": {"regex": "api"}}}`, err: "none of"},
+		{
+			name:    "contains, ignoring case",
+			matcher: `{"san_type": "DNS", "matcher": {"contains": "EXAMPLE", "ignore_case": true}}`,
+		},
+		{
+			name:    "regex is anchored",
+			matcher: `{"san_type": "DNS", "matcher": {"safe_regex": {"regex": "api"}}}`, err: "none of",
+		},
 		{name: "regex", matcher: `{"san_type": "DNS", "matcher": {"safe_regex": {"regex": "api\\..*"}}}`},
 		{name: "SNI is verified", rest: `, "sni": "api.example.com", "auto_sni_san_validation": true`},
 		{name: "SNI is refused", rest: `, "sni": "web.example.com", "auto_sni_san_validation": true`, err: "none of"},
-		{name: "host SNI", rest: `, "auto_host_sni": true, "auto_sni_san_validation": true`, o: ConnectionOptions{HostName: "no.example.com"}, err: "none of"},
+		{
+			name: "host SNI", rest: `, "auto_host_sni": true, "auto_sni_san_validation": true`,
+			o: ConnectionOptions{HostName: "no.example.com"}, err: "none of",
+		},
 		{name: "verify hosts", o: ConnectionOptions{VerifyHosts: []string{"api.example.com"}}},
-		{name: "verify hosts and matchers both", matcher: `{"san_type": "DNS", "matcher": {"exact": "api.example.com"}}`, o: ConnectionOptions{VerifyHosts: []string{"x.example.com"}}, err: "none of"},
+		{
+			name:    "verify hosts and matchers both",
+			matcher: `{"san_type": "DNS", "matcher": {"exact": "api.example.com"}}`,
+			o:       ConnectionOptions{VerifyHosts: []string{"x.example.com"}}, err: "none of",
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := testutil.Must(s.ClientTLS(parseUpstreamContext(t, context(tc.matcher, tc.rest))))
@@ -235,8 +303,10 @@ func TestRevocation(t *testing.T) {
 	server := newHBONEServerContext(t, s)
 	chain, key := inter.issue(t, leafSpec{uris: []string{clientID}})
 	serial := testutil.Must(parseCertificates(chain))[0].SerialNumber
-	client := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(append(chain, inter.pem...), key))},
-		NextProtos: []string{"h2"}, InsecureSkipVerify: true}
+	client := &tls.Config{
+		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(append(chain, inter.pem...), key))},
+		NextProtos:   []string{"h2"}, InsecureSkipVerify: true,
+	}
 	lists := func(parts ...[]byte) []byte {
 		var out []byte
 		for _, p := range parts {
@@ -270,18 +340,43 @@ func TestRevocation(t *testing.T) {
 func TestInvalidServerContextsAreRejected(t *testing.T) {
 	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
 	for _, tc := range []struct{ name, text, err string }{
-		{"no validation", `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}]}, "require_client_certificate": true}`, "require_client_certificate: requires a validation context"},
+		{
+			"no validation",
+			`{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}]}, "require_client_certificate": true}`, "require_client_certificate: requires a validation context",
+		},
 		{"no certificate", `{"common_tls_context": {}}`, "a server needs a certificate"},
-		{"untrusted chains", `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}], "validation_context": {"trust_chain_verification": "ACCEPT_UNTRUSTED"}}}`,
-			"common_tls_context.validation_context.trust_chain_verification: only VERIFY_TRUST_CHAIN"},
-		{"names without CA", `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}], "validation_context": {"match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {"exact": "a"}}]}}}`,
-			"requires trusted_ca"},
-		{"bad regex in the default context", `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}], "combined_validation_context": {"default_validation_context": {"match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {"safe_regex": {"regex": "("}}}]}, "validation_context_sds_secret_config": {"name": "ROOTCA"}}}}`,
-			"combined_validation_context.default_validation_context.match_typed_subject_alt_names[0].matcher.safe_regex"},
-		{"custom handshaker", `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}], "custom_handshaker": {"name": "x"}}}`, "custom_handshaker"},
-		{"provider instance", `{"common_tls_context": {"tls_certificate_provider_instance": {"instance_name": "x"}}}`, "tls_certificate_provider_instance: this field is not supported"},
-		{"versions", `{"common_tls_context": {"tls_params": {"tls_minimum_protocol_version": "TLSv1_3", "tls_maximum_protocol_version": "TLSv1_2"}, "tls_certificate_sds_secret_configs": [{"name": "default"}]}}`, "above the maximum"},
-		{"private key provider", `{"common_tls_context": {"tls_certificates": [{"private_key_provider": {"provider_name": "cryptomb"}}]}}`, `provider "cryptomb" is not available`},
+		{
+			"untrusted chains",
+			`{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}], "validation_context": {"trust_chain_verification": "ACCEPT_UNTRUSTED"}}}`,
+			"common_tls_context.validation_context.trust_chain_verification: only VERIFY_TRUST_CHAIN",
+		},
+		{
+			"names without CA",
+			`{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}], "validation_context": {"match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {"exact": "a"}}]}}}`,
+			"requires trusted_ca",
+		},
+		{
+			"bad regex in the default context",
+			`{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}], "combined_validation_context": {"default_validation_context": {"match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {"safe_regex": {"regex": "("}}}]}, "validation_context_sds_secret_config": {"name": "ROOTCA"}}}}`,
+			"combined_validation_context.default_validation_context.match_typed_subject_alt_names[0].matcher.safe_regex",
+		},
+		{
+			"custom handshaker",
+			`{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}], "custom_handshaker": {"name": "x"}}}`, "custom_handshaker",
+		},
+		{
+			"provider instance",
+			`{"common_tls_context": {"tls_certificate_provider_instance": {"instance_name": "x"}}}`,
+			"tls_certificate_provider_instance: this field is not supported",
+		},
+		{
+			"versions", `{"common_tls_context": {"tls_params": {"tls_minimum_protocol_version": "TLSv1_3", "tls_maximum_protocol_version": "TLSv1_2"}, "tls_certificate_sds_secret_configs": [{"name": "default"}]}}`, "above the maximum",
+		},
+		{
+			"private key provider",
+			`{"common_tls_context": {"tls_certificates": [{"private_key_provider": {"provider_name": "cryptomb"}}]}}`,
+			`provider "cryptomb" is not available`,
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			_, err := s.ServerTLS(parseDownstreamContext(t, tc.text))
@@ -295,9 +390,12 @@ func TestInvalidServerContextsAreRejected(t *testing.T) {
 // As with Envoy, a context that trusts nothing believes any server.
 func TestNoValidationAcceptsAnyServer(t *testing.T) {
 	s := NewStore(StoreOptions{})
-	c := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {"key_log": {"path": "/tmp/k"}}, "allow_renegotiation": true}`)))
+	c := testutil.Must(s.ClientTLS(parseUpstreamContext(t,
+		`{"common_tls_context": {"key_log": {"path": "/tmp/k"}}, "allow_renegotiation": true}`)))
 	chain, key := newTestCA(t, "any", nil).issue(t, leafSpec{dns: []string{"any"}})
-	_, _, _, err := runHandshake(t, &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}}, c.Config(ConnectionOptions{}))
+	_, _, _, err := runHandshake(t, &tls.Config{
+		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
+	}, c.Config(ConnectionOptions{}))
 	wantError(t, err, "")
 }
 
@@ -313,7 +411,8 @@ func TestUnknownFieldsAreRejected(t *testing.T) {
 func TestCompliancePolicy(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	s := newWorkloadStore(t, ca, waypointID)
-	text := strings.Replace(hboneCommonContextJSON, `"tls_params": {`, `"tls_params": {"compliance_policies": ["FIPS_202205"], `, 1)
+	text := strings.Replace(hboneCommonContextJSON, `"tls_params": {`,
+		`"tls_params": {"compliance_policies": ["FIPS_202205"], `, 1)
 	c := testutil.Must(s.ServerTLS(parseDownstreamContext(t, `{`+text+`, "require_client_certificate": true}`)))
 	chain, key := ca.issue(t, leafSpec{uris: []string{clientID}})
 	srv, _, err, _ := runHandshake(t, c.Config(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true,
@@ -322,7 +421,9 @@ func TestCompliancePolicy(t *testing.T) {
 	if id := srv.ConnectionState().CurveID; id != tls.CurveP256 && id != tls.CurveP384 { // which of them is up to the release of Go
 		t.Errorf("curve %v", id)
 	}
-	if err := c.params.checkNegotiated(&tls.ConnectionState{CipherSuite: tls.TLS_CHACHA20_POLY1305_SHA256}); err == nil {
+	if err := c.params.checkNegotiated(&tls.ConnectionState{
+		CipherSuite: tls.TLS_CHACHA20_POLY1305_SHA256,
+	}); err == nil {
 		t.Error("ChaCha20 passes the FIPS policy")
 	}
 	_, err = s.ServerTLS(parseDownstreamContext(t, strings.Replace(`{`+text+`}`, "FIPS_202205", "CNSA2_202603", 1)))

@@ -38,7 +38,9 @@ func (s *Store) SetAnchors(pem []byte) error {
 	if len(pem) == 0 { // changeTrust would take it for roots that are still to come
 		return errNoCertificates
 	}
-	return s.updateTrustBundle(func(t *trustBundleInputs) { t.anchors, t.domainRoots, t.domainVersionParts = string(pem), nil, nil })
+	return s.updateTrustBundle(func(t *trustBundleInputs) {
+		t.anchors, t.domainRoots, t.domainVersionParts = string(pem), nil, nil
+	})
 }
 
 // SetDomains is SetAnchors for a mesh of several trust domains, of which each has roots of its own (PEM): those of one vouch for no identity of another. The extra
@@ -62,7 +64,9 @@ func (s *Store) SetTrustDomains(roots map[string][]byte) error {
 		all = append(append(all, roots[name]...), '\n')
 		named = append(named, []byte(name), roots[name])
 	}
-	return s.updateTrustBundle(func(t *trustBundleInputs) { t.anchors, t.domainRoots, t.domainVersionParts = string(all), pools, named })
+	return s.updateTrustBundle(func(t *trustBundleInputs) {
+		t.anchors, t.domainRoots, t.domainVersionParts = string(all), pools, named
+	})
 }
 
 // SetExtraAnchors replaces the roots that the mesh configuration adds (ProxyConfig.caCertificatesPem).
@@ -101,7 +105,8 @@ func (s *Store) updateTrustBundle(change func(*trustBundleInputs)) error {
 		roots = append(roots, t.extraAnchors...)
 	}
 	pem := joinPEM(roots)
-	sec, err := newSecret(s.rootDir, TrustBundle, contentVersion(append([][]byte{pem, t.crl}, t.domainVersionParts...)...), s.now(), newAnchorSecret(TrustBundle, pem, t.crl))
+	sec, err := newSecret(s.rootDir, TrustBundle, contentVersion(append([][]byte{pem, t.crl},
+		t.domainVersionParts...)...), s.now(), newAnchorSecret(TrustBundle, pem, t.crl))
 	changed := false
 	if err == nil {
 		s.trustInputs, sec.domainRoots = t, t.domainRoots

@@ -30,16 +30,19 @@ const tlsMessagePrefix = "envoy.extensions.transport_sockets.tls."
 
 func unsupportedFieldErrors(m protoreflect.Message, prefix string) (errs []error) {
 	if len(m.GetUnknown()) > 0 {
-		errs = append(errs, fieldErrorf(prefix+"(unknown fields)", "the resource sets fields that this gowaypoint version does not know"))
+		errs = append(errs, fieldErrorf(prefix+"(unknown fields)",
+			"the resource sets fields that this gowaypoint version does not know"))
 	}
 	for fd, v := range m.Range {
 		switch path, rule := prefix+string(fd.Name()), xdsfields.Load().RuleFor(fd); {
 		case rule.Class == xdsfields.FailClosed:
 			errs = append(errs, fieldErrorf(path, "%s", rule.Reason))
-		case rule.Class != xdsfields.Supported || fd.Message() == nil || !strings.HasPrefix(string(fd.Message().FullName()), tlsMessagePrefix):
+		case rule.Class != xdsfields.Supported || fd.Message() == nil ||
+			!strings.HasPrefix(string(fd.Message().FullName()), tlsMessagePrefix):
 		case fd.IsList():
 			for i := range v.List().Len() {
-				errs = append(errs, unsupportedFieldErrors(v.List().Get(i).Message(), fmt.Sprintf("%s[%d].", path, i))...)
+				errs = append(errs,
+					unsupportedFieldErrors(v.List().Get(i).Message(), fmt.Sprintf("%s[%d].", path, i))...)
 			}
 		default:
 			errs = append(errs, unsupportedFieldErrors(v.Message(), path+".")...)

@@ -30,25 +30,58 @@ func TestInvalidClientContextsAreRejected(t *testing.T) {
 		{`"tls_certificate_sds_secret_configs": [{}]`, "tls_certificate_sds_secret_configs[0].name: must not be empty"},
 		{`"tls_certificates": [{"password": {"inline_string": "x"}}]`, "tls_certificates[0].password: encrypted"},
 		{`"tls_certificates": [{"pkcs12": {"inline_string": "x"}}]`, "tls_certificates[0].pkcs12: not supported"},
-		{`"tls_certificates": [{"certificate_chain": {"filename": "none.pem"}}]`, "tls_certificates[0].certificate_chain: "},
-		{`"tls_certificates": [{"certificate_chain": {"inline_string": ` + quoteJSON(chain) + `}, "private_key": {"filename": "none.pem"}}]`, "tls_certificates[0].private_key: "},
-		{`"tls_certificates": [{"certificate_chain": {"inline_string": ` + quoteJSON(chain) + `}, "private_key": {"inline_string": ` + quoteJSON(other) + `}}]`, "private key does not match"},
-		{`"tls_certificates": [{"certificate_chain": {"inline_string": ` + quoteJSON(chain) + `}, "private_key": {"inline_string": ` + quoteJSON(key) + `}, "private_key_provider": {"provider_name": "cryptomb"}}]`, `provider "cryptomb"`},
+		{
+			`"tls_certificates": [{"certificate_chain": {"filename": "none.pem"}}]`,
+			"tls_certificates[0].certificate_chain: ",
+		},
+		{
+			`"tls_certificates": [{"certificate_chain": {"inline_string": ` + quoteJSON(chain) +
+				`}, "private_key": {"filename": "none.pem"}}]`, "tls_certificates[0].private_key: ",
+		},
+		{
+			`"tls_certificates": [{"certificate_chain": {"inline_string": ` + quoteJSON(chain) +
+				`}, "private_key": {"inline_string": ` + quoteJSON(other) + `}}]`, "private key does not match",
+		},
+		{
+			`"tls_certificates": [{"certificate_chain": {"inline_string": ` + quoteJSON(chain) +
+				`}, "private_key": {"inline_string": ` + quoteJSON(key) +
+				`}, "private_key_provider": {"provider_name": "cryptomb"}}]`, `provider "cryptomb"`,
+		},
 		{`"validation_context_sds_secret_config": {}`, "validation_context_sds_secret_config.name: must not be empty"},
-		{`"combined_validation_context": {"default_validation_context": {}}`, "validation_context_sds_secret_config: is missing"},
-		{`"combined_validation_context": {"default_validation_context": {"verify_certificate_hash": ["ab"]}, "validation_context_sds_secret_config": {"name": "x"}}`, "verify_certificate_hash[0]: "},
-		{`"combined_validation_context": {"default_validation_context": {"match_subject_alt_names": [{"exact": "a"}, {}]}, "validation_context_sds_secret_config": {"name": "x"}}`, "default_validation_context.match_subject_alt_names[1]: must use exact, prefix"},
+		{
+			`"combined_validation_context": {"default_validation_context": {}}`,
+			"validation_context_sds_secret_config: is missing",
+		},
+		{
+			`"combined_validation_context": {"default_validation_context": {"verify_certificate_hash": ["ab"]}, "validation_context_sds_secret_config": {"name": "x"}}`, "verify_certificate_hash[0]: ",
+		},
+		{
+			`"combined_validation_context": {"default_validation_context": {"match_subject_alt_names": [{"exact": "a"}, {}]}, "validation_context_sds_secret_config": {"name": "x"}}`, "default_validation_context.match_subject_alt_names[1]: must use exact, prefix",
+		},
 		{`"validation_context": {"trusted_ca": {"filename": "none.pem"}}`, "trusted_ca: "},
 		{`"validation_context": {"trusted_ca": {"inline_string": "none"}}`, "trusted_ca: no PEM certificate"},
 		{`"validation_context": {"verify_certificate_hash": ["zz"]}`, "verify_certificate_hash[0]: "},
 		{`"validation_context": {"verify_certificate_spki": ["YWI="]}`, "verify_certificate_spki[0]: "},
 		{`"validation_context": {"crl": {"inline_string": "x"}}`, "crl: requires trusted_ca"},
 		{`"validation_context": {` + trusted + `, "crl": {"inline_string": "x"}}`, "crl: no PEM revocation list"},
-		{`"validation_context": {` + trusted + `, "crl": {"inline_string": "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n"}}`, "crl: revocation list 0"},
+		{
+			`"validation_context": {` + trusted +
+				`, "crl": {"inline_string": "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n"}}`,
+			"crl: revocation list 0",
+		},
 		{`"validation_context": {` + trusted + `, "crl": {"filename": "none.pem"}}`, "crl: "},
-		{`"validation_context": {` + trusted + `, "match_subject_alt_names": [{"safe_regex": {"regex": "("}}]}`, "match_subject_alt_names[0].safe_regex"},
-		{`"validation_context": {` + trusted + `, "match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {}}]}`, "must use exact, prefix"},
-		{`"validation_context": {` + trusted + `, "match_typed_subject_alt_names": [{"matcher": {"exact": "a"}}]}`, "san_type: "},
+		{
+			`"validation_context": {` + trusted + `, "match_subject_alt_names": [{"safe_regex": {"regex": "("}}]}`,
+			"match_subject_alt_names[0].safe_regex",
+		},
+		{
+			`"validation_context": {` + trusted +
+				`, "match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {}}]}`, "must use exact, prefix",
+		},
+		{
+			`"validation_context": {` + trusted + `, "match_typed_subject_alt_names": [{"matcher": {"exact": "a"}}]}`,
+			"san_type: ",
+		},
 	} {
 		got, err := s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {`+c.common+`}}`))
 		if err == nil || got != nil || !strings.Contains(err.Error(), c.err) {
@@ -72,12 +105,16 @@ func TestWrongSecretTypeFailsHandshake(t *testing.T) {
 		{`"tls_certificate_sds_secret_configs": [{"name": "ROOTCA"}]`, `secret "ROOTCA" is not a certificate`},
 		{`"validation_context_sds_secret_config": {"name": "default"}`, `secret "default" is not a validation context`},
 		{`"validation_context_sds_secret_config": {"name": "names"}`, `secret "names" has no trusted CA`},
-		{`"combined_validation_context": {"default_validation_context": {"match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {"exact": "a"}}]}, "validation_context_sds_secret_config": {"name": "names"}}`, `requires trusted_ca`},
+		{
+			`"combined_validation_context": {"default_validation_context": {"match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {"exact": "a"}}]}, "validation_context_sds_secret_config": {"name": "names"}}`, `requires trusted_ca`,
+		},
 	} {
 		context := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {`+c.common+`}}`)))
 		wantError(t, context.Ready(), c.err)
 		chain, key := ca.issue(t, leafSpec{dns: []string{"a"}})
-		_, _, _, err := runHandshake(t, &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}}, context.Config(ConnectionOptions{}))
+		_, _, _, err := runHandshake(t, &tls.Config{
+			Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
+		}, context.Config(ConnectionOptions{}))
 		wantError(t, err, c.err)
 	}
 }
@@ -89,14 +126,20 @@ func TestSelectionAmongMultipleCertificates(t *testing.T) {
 	var certificates []string
 	for _, name := range []string{"a.example", "b.example"} {
 		chain, key := ca.issue(t, leafSpec{dns: []string{name}})
-		certificates = append(certificates, `{"certificate_chain": {"inline_string": `+quoteJSON(chain)+`}, "private_key": {"inline_string": `+quoteJSON(key)+`}}`)
+		certificates = append(certificates, `{"certificate_chain": {"inline_string": `+quoteJSON(chain)+
+			`}, "private_key": {"inline_string": `+quoteJSON(key)+`}}`)
 	}
 	common := `{"common_tls_context": {"tls_certificates": [` + strings.Join(certificates, ", ") + `]`
-	server := testutil.Must(s.ServerTLS(parseDownstreamContext(t, common+`, "alpn_protocols": ["h2"], "validation_context_sds_secret_config": {"name": "ROOTCA"}}, "require_client_certificate": true}`)))
+	server := testutil.Must(s.ServerTLS(parseDownstreamContext(t,
+		common+`, "alpn_protocols": ["h2"], "validation_context_sds_secret_config": {"name": "ROOTCA"}}, "require_client_certificate": true}`)))
 	chain, key := ca.issue(t, leafSpec{uris: []string{clientID}})
 	shown := []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}
-	for sni, want := range map[string]string{"a.example": "a.example", "b.example": "b.example", "c.example": "a.example"} {
-		_, cli, _, err := runHandshake(t, server.Config(), &tls.Config{ServerName: sni, InsecureSkipVerify: true, NextProtos: []string{"h2"}, Certificates: shown})
+	for sni, want := range map[string]string{
+		"a.example": "a.example", "b.example": "b.example", "c.example": "a.example",
+	} {
+		_, cli, _, err := runHandshake(t, server.Config(), &tls.Config{
+			ServerName: sni, InsecureSkipVerify: true, NextProtos: []string{"h2"}, Certificates: shown,
+		})
 		wantError(t, err, "")
 		if got := cli.ConnectionState().PeerCertificates[0].DNSNames[0]; got != want {
 			t.Errorf("%s gets the certificate of %s", sni, got)
@@ -104,7 +147,9 @@ func TestSelectionAmongMultipleCertificates(t *testing.T) {
 	}
 	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, common+`}}`)))
 	for _, schemes := range [][]tls.SignatureScheme{{tls.ECDSAWithP256AndSHA256}, {tls.PSSWithSHA256}} { // the second suits neither
-		c, err := client.Config(ConnectionOptions{}).GetClientCertificate(&tls.CertificateRequestInfo{Version: tls.VersionTLS13, SignatureSchemes: schemes})
+		c, err := client.Config(ConnectionOptions{}).GetClientCertificate(&tls.CertificateRequestInfo{
+			Version: tls.VersionTLS13, SignatureSchemes: schemes,
+		})
 		if err != nil || c.Leaf.DNSNames[0] != "a.example" {
 			t.Errorf("%v: %v", schemes, err)
 		}
@@ -114,7 +159,8 @@ func TestSelectionAmongMultipleCertificates(t *testing.T) {
 // What a connection says of itself in place of what its cluster does.
 func TestConnectionOptionsOverrideContext(t *testing.T) {
 	s := NewStore(StoreOptions{})
-	c := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {"alpn_protocols": ["h2"]}, "sni": "cluster.example", "auto_host_sni": true}`)))
+	c := testutil.Must(s.ClientTLS(parseUpstreamContext(t,
+		`{"common_tls_context": {"alpn_protocols": ["h2"]}, "sni": "cluster.example", "auto_host_sni": true}`)))
 	for _, o := range []struct {
 		ConnectionOptions
 		name string
@@ -128,7 +174,9 @@ func TestConnectionOptionsOverrideContext(t *testing.T) {
 		}
 	}
 	chain, key := newTestCA(t, "a", nil).issue(t, leafSpec{dns: []string{"a.example"}})
-	_, _, _, err := runHandshake(t, &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}}, c.Config(ConnectionOptions{VerifyHosts: []string{"a.example"}}))
+	_, _, _, err := runHandshake(t, &tls.Config{
+		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
+	}, c.Config(ConnectionOptions{VerifyHosts: []string{"a.example"}}))
 	wantError(t, err, "auto_san_validation requires a validation context")
 }
 
@@ -151,8 +199,14 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 		{spiffe + `]}}}`, "no trust domain is configured"},
 		{spiffe + `{"name": "a.example"}]}}}`, `trust domain "a.example" has no root certificates`},
 		{spiffe + `{"name": "a.example", "trust_bundle": {"filename": "none.pem"}}]}}}`, "trust domain a.example: "},
-		{spiffe + `{"name": "a.example", "trust_bundle": {"inline_string": ` + quoteJSON(ca.pem) + `}}, {"name": "b.example", "trust_bundle": {"inline_string": "x"}}]}}}`, `trust domain "b.example": no PEM certificate`},
-		{`{"custom_validator_config": {"name": "mine", "typed_config": {"@type": "type.googleapis.com/google.protobuf.Empty"}}}`, "validator mine: "},
+		{
+			spiffe + `{"name": "a.example", "trust_bundle": {"inline_string": ` + quoteJSON(ca.pem) +
+				`}}, {"name": "b.example", "trust_bundle": {"inline_string": "x"}}]}}}`,
+			`trust domain "b.example": no PEM certificate`,
+		},
+		{
+			`{"custom_validator_config": {"name": "mine", "typed_config": {"@type": "type.googleapis.com/google.protobuf.Empty"}}}`, "validator mine: ",
+		},
 	} {
 		wantError(t, applyRootsSecret(s, validation(c.context)), c.err)
 		if a := s.getOrCreateEntry(TrustBundle, false).current.Load().Anchors; len(a) != 1 || !a[0].Equal(ca.cert) {
@@ -164,7 +218,10 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 		t.Error("the new roots are not in force")
 	}
 
-	for _, text := range []string{`{"certificate_chain": {"filename": "none.pem"}}`, `{"certificate_chain": {"inline_string": "x"}, "private_key": {"filename": "none.pem"}}`} {
+	for _, text := range []string{
+		`{"certificate_chain": {"filename": "none.pem"}}`,
+		`{"certificate_chain": {"inline_string": "x"}, "private_key": {"filename": "none.pem"}}`,
+	} {
 		in := &tlsv3.Secret{}
 		if err := protojson.Unmarshal([]byte(`{"tls_certificate": `+text+`}`), in); err != nil {
 			t.Fatal(err)
@@ -172,13 +229,19 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 		wantError(t, applyCertificateSecret(s, in), "none.pem")
 	}
 	taken := func(*tlsv3.Secret) error { t.Error("another secret was taken"); return nil }
-	wantError(t, applySDSResponse(&discoveryv3.DiscoveryResponse{Resources: []*anypb.Any{testutil.Must(anypb.New(&tlsv3.Secret{Name: "other"}))}}, "default", taken), `does not contain secret "default"`)
-	wantError(t, applySDSResponse(&discoveryv3.DiscoveryResponse{Resources: []*anypb.Any{testutil.Must(anypb.New(&discoveryv3.DiscoveryResponse{}))}}, "default", taken), "mismatched message type")
+	wantError(t, applySDSResponse(&discoveryv3.DiscoveryResponse{
+		Resources: []*anypb.Any{testutil.Must(anypb.New(&tlsv3.Secret{Name: "other"}))},
+	}, "default", taken), `does not contain secret "default"`)
+	wantError(t, applySDSResponse(&discoveryv3.DiscoveryResponse{
+		Resources: []*anypb.Any{testutil.Must(anypb.New(&discoveryv3.DiscoveryResponse{}))},
+	}, "default", taken), "mismatched message type")
 }
 
 // What the environment may not say of the request for a certificate.
 func TestInvalidCSRConfigIsRejected(t *testing.T) {
-	good := CSRConfig{Address: "istiod:15012", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint"}
+	good := CSRConfig{
+		Address: "istiod:15012", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint",
+	}
 	for err, change := range map[string]func(*CSRConfig){
 		"":                                      func(*CSRConfig) {},
 		`CA_ADDR "istiod": must be host:port`:   func(c *CSRConfig) { c.Address = "istiod" },
@@ -205,14 +268,32 @@ func TestCATransportCredentials(t *testing.T) {
 		mounted, named        []byte
 		protocol, server, err string
 	}{
-		{what: "the mounted root", config: CSRConfig{Address: "istiod.istio-system.svc:15012"}, mounted: ca.pem, protocol: "tls", server: "istiod.istio-system.svc"},
-		{what: "another name", config: CSRConfig{Address: "10.0.0.1:15012", ServerName: "istiod"}, mounted: ca.pem, protocol: "tls", server: "istiod"},
-		{what: "a root of one's own", config: CSRConfig{Address: "istiod:15012", RootCA: "named.pem"}, mounted: []byte("none"), named: ca.pem, protocol: "tls", server: "istiod"},
-		{what: "the system's roots", config: CSRConfig{Address: "ca.example:443", RootCA: systemRootsValue}, protocol: "tls", server: "ca.example"},
+		{
+			what: "the mounted root", config: CSRConfig{Address: "istiod.istio-system.svc:15012"}, mounted: ca.pem,
+			protocol: "tls", server: "istiod.istio-system.svc",
+		},
+		{
+			what: "another name", config: CSRConfig{Address: "10.0.0.1:15012", ServerName: "istiod"}, mounted: ca.pem,
+			protocol: "tls", server: "istiod",
+		},
+		{
+			what: "a root of one's own", config: CSRConfig{Address: "istiod:15012", RootCA: "named.pem"},
+			mounted: []byte("none"), named: ca.pem, protocol: "tls", server: "istiod",
+		},
+		{
+			what: "the system's roots", config: CSRConfig{Address: "ca.example:443", RootCA: systemRootsValue},
+			protocol: "tls", server: "ca.example",
+		},
 		{what: "in clear", config: CSRConfig{Address: "istiod:15010"}, protocol: "insecure"},
 		{what: "no root", config: CSRConfig{Address: "istiod:15012"}, err: "no root certificate to verify the CA"},
-		{what: "a root that is none", config: CSRConfig{Address: "istiod:15012"}, mounted: []byte("none"), err: "no PEM certificate"},
-		{what: "a root that is not there", config: CSRConfig{Address: "istiod:15012", RootCA: "named.pem"}, mounted: ca.pem, err: "named.pem"},
+		{
+			what: "a root that is none", config: CSRConfig{Address: "istiod:15012"}, mounted: []byte("none"),
+			err: "no PEM certificate",
+		},
+		{
+			what: "a root that is not there", config: CSRConfig{Address: "istiod:15012", RootCA: "named.pem"},
+			mounted: ca.pem, err: "named.pem",
+		},
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			root := t.TempDir()
@@ -223,12 +304,15 @@ func TestCATransportCredentials(t *testing.T) {
 				writeFile(t, c.named, root, "named.pem")
 			}
 			c.config.TrustDomain, c.config.Namespace, c.config.ServiceAccount = "a", "b", "c"
-			got, err := testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{Root: root, CSR: c.config}))).transportCredentials()
+			got, err := testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{
+				Root: root, CSR: c.config,
+			}))).transportCredentials()
 			wantError(t, err, c.err)
 			if err != nil {
 				return
 			}
-			if info := got.Info(); info.SecurityProtocol != c.protocol || info.ServerName != c.server { //nolint:staticcheck // nothing else tells
+			if info := got.Info(); info.SecurityProtocol != c.protocol ||
+				info.ServerName != c.server { //nolint:staticcheck // nothing else tells
 				t.Errorf("%+v", info)
 			}
 		})
@@ -239,7 +323,9 @@ func TestCATransportCredentials(t *testing.T) {
 func TestMissingSecretHasNoExpiry(t *testing.T) {
 	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
 	s.Require("kubernetes://a")
-	for name, want := range map[string]bool{"default": true, "ROOTCA": true, "kubernetes://a": false, "kubernetes://b": false} {
+	for name, want := range map[string]bool{
+		"default": true, "ROOTCA": true, "kubernetes://a": false, "kubernetes://b": false,
+	} {
 		if end, ok := s.Status(name).Expiry(); ok != want || ok != end.After(time.Now()) {
 			t.Errorf("%s: %v %t", name, end, ok)
 		}
@@ -253,7 +339,10 @@ func TestFormatSANs(t *testing.T) {
 		leafSpec
 		want string
 	}{
-		{leafSpec{uris: []string{"spiffe://a/b"}, dns: []string{"c"}, ips: []net.IP{net.IPv4(10, 0, 0, 1)}}, `["spiffe://a/b" "c" "10.0.0.1"]`},
+		{
+			leafSpec{uris: []string{"spiffe://a/b"}, dns: []string{"c"}, ips: []net.IP{net.IPv4(10, 0, 0, 1)}},
+			`["spiffe://a/b" "c" "10.0.0.1"]`,
+		},
 		{leafSpec{dns: []string{"1", "2", "3", "4", "5"}}, `["1" "2" "3" "4" "5"]`},
 		{leafSpec{dns: []string{"1", "2", "3", "4", "5", "6"}}, `["1" "2" "3" "4" "5" "…"]`},
 	} {

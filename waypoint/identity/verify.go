@@ -64,7 +64,8 @@ func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*v
 	}
 	if len(v.sanMatchers) > 0 && v.anchors == nil {
 		// Envoy refuses this too: names on a certificate that anybody may have made prove nothing.
-		return nil, fieldErrorf(path+".match_typed_subject_alt_names", "requires trusted_ca, because names in an unverified certificate cannot be trusted")
+		return nil, fieldErrorf(path+".match_typed_subject_alt_names",
+			"requires trusted_ca, because names in an unverified certificate cannot be trusted")
 	}
 	if d := ctx.GetMaxVerifyDepth(); d != nil {
 		v.maxDepth = int(d.GetValue())
@@ -129,7 +130,8 @@ func (v *verifier) setPins(path string, ctx *tlsv3.CertificateValidationContext)
 	for i, h := range ctx.GetVerifyCertificateHash() {
 		raw, err := hex.DecodeString(strings.ReplaceAll(h, ":", ""))
 		if err != nil || len(raw) != sha256.Size {
-			return fieldErrorf(fmt.Sprintf("%s.verify_certificate_hash[%d]", path, i), "%q is not a hexadecimal SHA-256", h)
+			return fieldErrorf(fmt.Sprintf("%s.verify_certificate_hash[%d]", path, i),
+				"%q is not a hexadecimal SHA-256", h)
 		}
 		v.pinnedCertHashes = append(v.pinnedCertHashes, [sha256.Size]byte(raw))
 	}
@@ -153,7 +155,9 @@ func (v *verifier) hasChecks() bool {
 // trust anchor and validity at now, extended key usage for the peer's role (a certificate without that
 // extension serves all roles), revocation lists, pins, then names. hosts replaces the context's SAN
 // matchers with "names one of these hosts" when not empty; extraHosts is checked in addition.
-func (v *verifier) verifyPeer(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time, hosts, extraHosts []string) error {
+func (v *verifier) verifyPeer(
+	chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time, hosts, extraHosts []string,
+) error {
 	leaf := chain[0]
 	fail := func(stage string, err error) error {
 		return &VerifyError{Stage: stage, Peer: certIdentity(leaf), Err: err}
@@ -164,10 +168,12 @@ func (v *verifier) verifyPeer(chain []*x509.Certificate, usage x509.ExtKeyUsage,
 		}
 	}
 	if len(v.pinnedCertHashes)+len(v.pinnedSPKIHashes) > 0 &&
-		!slices.Contains(v.pinnedCertHashes, sha256.Sum256(leaf.Raw)) && !slices.Contains(v.pinnedSPKIHashes, sha256.Sum256(leaf.RawSubjectPublicKeyInfo)) {
+		!slices.Contains(v.pinnedCertHashes, sha256.Sum256(leaf.Raw)) &&
+		!slices.Contains(v.pinnedSPKIHashes, sha256.Sum256(leaf.RawSubjectPublicKeyInfo)) {
 		return fail("pinned certificate", fmt.Errorf("neither the certificate's hash nor its public key is pinned"))
 	}
-	if len(hosts) == 0 && len(v.sanMatchers) > 0 && !slices.ContainsFunc(v.sanMatchers, func(m sanMatcher) bool { return m.matches(leaf) }) {
+	if len(hosts) == 0 && len(v.sanMatchers) > 0 &&
+		!slices.ContainsFunc(v.sanMatchers, func(m sanMatcher) bool { return m.matches(leaf) }) {
 		return fail(StageSANMatch, fmt.Errorf("none of %s matches %s", formatSANs(leaf), v.formatSANMatchers()))
 	}
 	for _, wanted := range [][]string{hosts, extraHosts} {
@@ -193,7 +199,9 @@ func (v *verifier) checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage,
 }
 
 // findPath returns a path from the leaf to an anchor that meets every demand.
-func (v *verifier) findValidPath(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) ([]*x509.Certificate, error) {
+func (v *verifier) findValidPath(
+	chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time,
+) ([]*x509.Certificate, error) {
 	roots := v.anchors
 	if v.domainRoots != nil {
 		if roots = v.domainRoots.rootsFor(chain[0]); roots == nil {
@@ -259,7 +267,8 @@ func (v *verifier) checkRevoked(c, issuer *x509.Certificate, now time.Time) erro
 		}
 		for _, r := range l.RevokedCertificateEntries {
 			if r.SerialNumber.Cmp(c.SerialNumber) == 0 {
-				return fmt.Errorf("certificate %x was revoked at %s", c.SerialNumber, r.RevocationTime.Format(time.RFC3339))
+				return fmt.Errorf("certificate %x was revoked at %s", c.SerialNumber,
+					r.RevocationTime.Format(time.RFC3339))
 			}
 		}
 		checked = true // not listed here; another list of the same issuer may still name it

@@ -39,12 +39,22 @@ func TestVerifierConstraints(t *testing.T) {
 		err   string
 	}{
 		{name: "plain", ctx: func(*tlsv3.CertificateValidationContext) {}},
-		{name: "depth 1 allows one intermediate", ctx: func(c *tlsv3.CertificateValidationContext) { c.MaxVerifyDepth = wrapperspb.UInt32(1) }},
-		{name: "depth 0", ctx: func(c *tlsv3.CertificateValidationContext) { c.MaxVerifyDepth = wrapperspb.UInt32(0) }, err: "chain has 1 intermediates"},
+		{
+			name: "depth 1 allows one intermediate",
+			ctx:  func(c *tlsv3.CertificateValidationContext) { c.MaxVerifyDepth = wrapperspb.UInt32(1) },
+		},
+		{
+			name: "depth 0", ctx: func(c *tlsv3.CertificateValidationContext) {
+				c.MaxVerifyDepth = wrapperspb.UInt32(0)
+			}, err: "chain has 1 intermediates",
+		},
 		{name: "hash", ctx: func(c *tlsv3.CertificateValidationContext) {
 			c.VerifyCertificateHash = []string{hex.EncodeToString(other[:]), hex.EncodeToString(hash[:])}
 		}},
-		{name: "hash with colons", ctx: func(c *tlsv3.CertificateValidationContext) { c.VerifyCertificateHash = []string{colons} }},
+		{
+			name: "hash with colons",
+			ctx:  func(c *tlsv3.CertificateValidationContext) { c.VerifyCertificateHash = []string{colons} },
+		},
 		{name: "other hash", ctx: func(c *tlsv3.CertificateValidationContext) {
 			c.VerifyCertificateHash = []string{hex.EncodeToString(other[:])}
 		}, err: "pinned certificate"},
@@ -63,13 +73,16 @@ func TestVerifierConstraints(t *testing.T) {
 			c.Crl = inlineDataSource(append(root.issueCRL(t, root.cert.SerialNumber), inter.issueCRL(t)...))
 		}, err: "was revoked"},
 		{name: "an anchor that is no root is not looked up", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.TrustedCa, c.Crl = inlineDataSource(inter.pem), inlineDataSource(inter.issueCRL(t, inter.cert.SerialNumber))
+			c.TrustedCa, c.Crl = inlineDataSource(inter.pem),
+				inlineDataSource(inter.issueCRL(t, inter.cert.SerialNumber))
 		}},
 		{name: "a forged list is called so", ctx: func(c *tlsv3.CertificateValidationContext) {
 			c.Crl = inlineDataSource(newTestCA(t, "intermediate", root).issueCRL(t))
 		}, err: `revocation list of "CN=intermediate": x509: `},
 		{name: "a refusal says which names are wanted", ctx: func(c *tlsv3.CertificateValidationContext) {
-			testutil.Must(0, protojson.Unmarshal([]byte(`{"match_subject_alt_names": [{"exact": "1"}, {"prefix": "2"}, {"suffix": "3"}, {"contains": "4"}, {"safe_regex": {"regex": "5"}}]}`), c))
+			testutil.Must(0,
+				protojson.Unmarshal(
+					[]byte(`{"match_subject_alt_names": [{"exact": "1"}, {"prefix": "2"}, {"suffix": "3"}, {"contains": "4"}, {"safe_regex": {"regex": "5"}}]}`), c))
 			c.TrustedCa = inlineDataSource(root.pem)
 		}, err: `matches [exact "1", prefix "2", suffix "3", contains "4", regex "5"]`},
 		{name: "leaf list only", ctx: func(c *tlsv3.CertificateValidationContext) {
@@ -81,7 +94,10 @@ func TestVerifierConstraints(t *testing.T) {
 		{name: "list signed by another", ctx: func(c *tlsv3.CertificateValidationContext) {
 			c.Crl = inlineDataSource(append(root.issueCRL(t), newTestCA(t, "intermediate", root).issueCRL(t)...))
 		}, err: "revocation list of"},
-		{name: "intermediate as anchor", ctx: func(c *tlsv3.CertificateValidationContext) { c.TrustedCa = inlineDataSource(inter.pem) }},
+		{
+			name: "intermediate as anchor",
+			ctx:  func(c *tlsv3.CertificateValidationContext) { c.TrustedCa = inlineDataSource(inter.pem) },
+		},
 		{name: "untyped names", ctx: func(c *tlsv3.CertificateValidationContext) {
 			testutil.Must(0, protojson.Unmarshal([]byte(`{"match_subject_alt_names": [{"exact": "`+clientID+`"}]}`), c))
 			c.TrustedCa = inlineDataSource(root.pem)
@@ -172,7 +188,8 @@ func TestMisencodedURISANsAreIgnored(t *testing.T) {
 			if got := uriSANs(c); !slices.Equal(got, tc.want) {
 				t.Errorf("%s: %q, want %q", what, got, tc.want)
 			}
-			if got := peerFromState(&tls.ConnectionState{PeerCertificates: []*x509.Certificate{c}}, nil).URISAN; got != strings.Join(tc.want, "") {
+			if got := peerFromState(&tls.ConnectionState{PeerCertificates: []*x509.Certificate{c}},
+				nil).URISAN; got != strings.Join(tc.want, "") {
 				t.Errorf("%s: identity %q, want %q", what, got, tc.want)
 			}
 		}

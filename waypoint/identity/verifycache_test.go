@@ -32,7 +32,10 @@ func TestVerifyCache(t *testing.T) {
 	remembered := func(v *verifier) int { return len(v.chainCache.chains) }
 	const client, server = x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth
 
-	chain := issue(leafSpec{uris: []string{clientID}, usages: []x509.ExtKeyUsage{client}, notBefore: now.Add(-time.Minute), notAfter: now.Add(time.Hour)})
+	chain := issue(leafSpec{
+		uris: []string{clientID}, usages: []x509.ExtKeyUsage{client}, notBefore: now.Add(-time.Minute),
+		notAfter: now.Add(time.Hour),
+	})
 	v := verifierFor(root, nil)
 	for range 2 {
 		wantError(t, v.verifyPeer(chain, client, now, nil, nil), "")
@@ -110,7 +113,8 @@ func TestChainKeysAreDistinct(t *testing.T) {
 // A path is valid from the latest beginning to the earliest end, whichever certificates have them.
 func TestCommonValidityOfPath(t *testing.T) {
 	at := func(s int64) time.Time { return time.Unix(s, 0) }
-	long, short := &x509.Certificate{NotBefore: at(1), NotAfter: at(4)}, &x509.Certificate{NotBefore: at(2), NotAfter: at(3)}
+	long, short := &x509.Certificate{NotBefore: at(1), NotAfter: at(4)},
+		&x509.Certificate{NotBefore: at(2), NotAfter: at(3)}
 	for _, path := range [][]*x509.Certificate{{long, short}, {short, long}} {
 		if v := commonValidity(path); !v.notBefore.Equal(at(2)) || !v.notAfter.Equal(at(3)) {
 			t.Errorf("from %d until %d, want from 2 until 3", v.notBefore.Unix(), v.notAfter.Unix())
@@ -122,7 +126,8 @@ func BenchmarkCheckChain(b *testing.B) {
 	root := newTestCA(b, "root", nil)
 	pem, _ := root.issue(b, leafSpec{uris: []string{clientID}})
 	chain := testutil.Must(parseCertificates(pem))
-	v := testutil.Must(newVerifier(".", "v", &tlsv3.CertificateValidationContext{TrustedCa: inlineDataSource(root.pem)}))
+	v := testutil.Must(newVerifier(".", "v",
+		&tlsv3.CertificateValidationContext{TrustedCa: inlineDataSource(root.pem)}))
 	for _, again := range []bool{false, true} {
 		b.Run(map[bool]string{false: "first", true: "again"}[again], func(b *testing.B) {
 			for b.Loop() {

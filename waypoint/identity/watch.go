@@ -48,7 +48,8 @@ func (w *fileWatcher) watch(paths []string, fn func()) {
 		w.started = true
 		var err error
 		if w.inotify, err = fsnotify.NewWatcher(); err != nil {
-			w.log.Warn("cannot watch files for changes; falling back to polling", "interval", resyncInterval, "error", err)
+			w.log.Warn("cannot watch files for changes; falling back to polling", "interval",
+				resyncInterval, "error", err)
 		}
 		go w.run(w.inotify)
 	}

@@ -20,12 +20,29 @@ func TestRewriteAppliesMappersAndFormats(t *testing.T) {
 		body, contentType string
 	}{
 		{"nothing is said", `{}`, 403, 403, "no", "text/plain"},
-		{"another status and text", `{"mappers": [{` + denied + `, "status_code": 404, "body": {"inline_string": "no such page"}}]}`, 403, 404, "no such page", "text/plain"},
+		{
+			"another status and text", `{"mappers": [{` + denied +
+				`, "status_code": 404, "body": {"inline_string": "no such page"}}]}`, 403, 404,
+			"no such page", "text/plain",
+		},
 		{"for other answers", `{"mappers": [{` + denied + `, "status_code": 404}]}`, 503, 503, "no", "text/plain"},
-		{"the first counts", `{"mappers": [{` + denied + `, "status_code": 401}, {` + denied + `, "status_code": 404}]}`, 403, 401, "no", "text/plain"},
-		{"a page for all", `{"body_format": {"text_format_source": {"inline_string": "<p>%LOCAL_REPLY_BODY% %RESPONSE_CODE%</p>"}, "content_type": "text/html"}}`, 503, 503, "<p>no 503</p>", "text/html"},
-		{"JSON", `{"body_format": {"json_format": {"why": "%LOCAL_REPLY_BODY%", "status": "%RESPONSE_CODE%"}}}`, 503, 503, `{"status":503,"why":"no"}` + "\n", "application/json"},
-		{"a page of its own", `{"mappers": [{` + denied + `, "body_format_override": {"text_format": "%RESPONSE_CODE%"}}], "body_format": {"text_format": "x"}}`, 403, 403, "403", "text/plain"},
+		{
+			"the first counts", `{"mappers": [{` + denied + `, "status_code": 401}, {` + denied +
+				`, "status_code": 404}]}`, 403, 401, "no", "text/plain",
+		},
+		{
+			"a page for all",
+			`{"body_format": {"text_format_source": {"inline_string": "<p>%LOCAL_REPLY_BODY% %RESPONSE_CODE%</p>"}, "content_type": "text/html"}}`, 503, 503, "<p>no 503</p>", "text/html",
+		},
+		{
+			"JSON", `{"body_format": {"json_format": {"why": "%LOCAL_REPLY_BODY%", "status": "%RESPONSE_CODE%"}}}`, 503,
+			503, `{"status":503,"why":"no"}` + "\n", "application/json",
+		},
+		{
+			"a page of its own", `{"mappers": [{` + denied +
+				`, "body_format_override": {"text_format": "%RESPONSE_CODE%"}}], "body_format": {"text_format": "x"}}`,
+			403, 403, "403", "text/plain",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p, notes, err := Compile(filtertest.ParseJSON(t, &hcmv3.LocalReplyConfig{}, c.config), route.Options{})

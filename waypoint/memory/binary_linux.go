@@ -70,5 +70,7 @@ func parseMapping(line string) (m memoryMapping, ok bool) {
 		return m, false
 	}
 	path := strings.Join(f[5:], " ") // as readlink has it, but for blanks in a row
-	return memoryMapping{start: uintptr(start), end: uintptr(end), writable: f[1][1] == 'w' || f[1][3] == 's', path: path}, true
+	return memoryMapping{
+		start: uintptr(start), end: uintptr(end), writable: f[1][1] == 'w' || f[1][3] == 's', path: path,
+	}, true
 }

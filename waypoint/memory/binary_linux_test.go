@@ -38,11 +38,17 @@ func residentFileKiB(t *testing.T) int {
 
 func TestParseMapping(t *testing.T) {
 	for line, want := range map[string]memoryMapping{
-		"00400000-0147a000 r-xp 00000000 fe:00 10027651                           /usr/local/bin/waypoint": {start: 0x400000, end: 0x147a000, path: "/usr/local/bin/waypoint"},
-		"02a0a000-02abe000 rw-p 0260a000 fe:00 10027651                           /usr/local/bin/waypoint": {start: 0x2a0a000, end: 0x2abe000, writable: true, path: "/usr/local/bin/waypoint"},
-		"02a0a000-02abe000 r--s 0260a000 fe:00 10027651    /tmp/waypoint (deleted)":                        {start: 0x2a0a000, end: 0x2abe000, writable: true, path: "/tmp/waypoint (deleted)"},
-		"7f0000000000-7f0000001000 rw-p 00000000 00:00 0":                                                  {},
-		"7f0000001000-7f0000000000 r--p 00000000 00:00 0    /backwards":                                    {},
+		"00400000-0147a000 r-xp 00000000 fe:00 10027651                           /usr/local/bin/waypoint": {
+			start: 0x400000, end: 0x147a000, path: "/usr/local/bin/waypoint",
+		},
+		"02a0a000-02abe000 rw-p 0260a000 fe:00 10027651                           /usr/local/bin/waypoint": {
+			start: 0x2a0a000, end: 0x2abe000, writable: true, path: "/usr/local/bin/waypoint",
+		},
+		"02a0a000-02abe000 r--s 0260a000 fe:00 10027651    /tmp/waypoint (deleted)": {
+			start: 0x2a0a000, end: 0x2abe000, writable: true, path: "/tmp/waypoint (deleted)",
+		},
+		"7f0000000000-7f0000001000 rw-p 00000000 00:00 0":               {},
+		"7f0000001000-7f0000000000 r--p 00000000 00:00 0    /backwards": {},
 	} {
 		got, ok := parseMapping(line)
 		if got != want || ok != (want.path != "") {

@@ -105,7 +105,8 @@ func (g *Reclaimer) scheduleReleaseLocked() {
 		g.lastReleaseDuration = time.Since(began)
 		g.mu.Unlock()
 		if err := releaseBinaryPages(); err != nil {
-			g.Log.Info("could not release the binary's unused pages; memory usage will be about 30 MB higher", "error", err)
+			g.Log.Info("could not release the binary's unused pages; memory usage will be about 30 MB higher",
+				"error", err)
 		}
 	})
 }

@@ -49,7 +49,10 @@ func TestChunkForwardsBlockWithoutCopy(t *testing.T) {
 // A piece is read into the smallest buffer that is enough, and costs no allocation.
 func TestReadChunkUsesPooledBuffer(t *testing.T) {
 	text := strings.Repeat("x", 2*LargeChunkSize)
-	for size, want := range map[int]int{0: SmallChunkSize, SmallChunkSize: SmallChunkSize, SmallChunkSize + 1: MediumChunkSize, MediumChunkSize + 1: LargeChunkSize, len(text): LargeChunkSize} {
+	for size, want := range map[int]int{
+		0: SmallChunkSize, SmallChunkSize: SmallChunkSize, SmallChunkSize + 1: MediumChunkSize,
+		MediumChunkSize + 1: LargeChunkSize, len(text): LargeChunkSize,
+	} {
 		from := &strings.Reader{}
 		allocations := testing.AllocsPerRun(100, func() {
 			from.Reset(text)

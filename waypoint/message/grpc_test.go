@@ -7,7 +7,9 @@ import (
 )
 
 func TestGRPCStatusMessageAndContentType(t *testing.T) {
-	for status, want := range map[int]int{400: 13, 401: 16, 403: 7, 404: 12, 429: 14, 502: 14, 503: 14, 504: 14, 500: 2} {
+	for status, want := range map[int]int{
+		400: 13, 401: 16, 403: 7, 404: 12, 429: 14, 502: 14, 503: 14, 504: 14, 500: 2,
+	} {
 		if got := message.GRPCStatusFromHTTP(status); got != want {
 			t.Errorf("%d: %d, want %d", status, got, want)
 		}
@@ -15,7 +17,10 @@ func TestGRPCStatusMessageAndContentType(t *testing.T) {
 	if got := message.EncodeGRPCMessage("a%b\nü~"); got != "a%25b%0A%C3%BC~" {
 		t.Errorf("%q", got)
 	}
-	for ct, want := range map[string]bool{"application/grpc": true, "application/grpc+proto": true, "application/grpc;x": true, "application/grpc-web": false, "text/plain": false} {
+	for ct, want := range map[string]bool{
+		"application/grpc": true, "application/grpc+proto": true, "application/grpc;x": true,
+		"application/grpc-web": false, "text/plain": false,
+	} {
 		if message.IsGRPC(ct) != want {
 			t.Errorf("%q: %v", ct, !want)
 		}

@@ -230,7 +230,9 @@ func HeadersTooLarge(codec string, limit int) *MalformedError {
 
 // TooManyFields refuses a head, or trailers, of more fields than a codec takes.
 func TooManyHeaders(codec string, limit int) *MalformedError {
-	return &MalformedError{431, codec + ".too_many_headers", "the message has more than " + strconv.Itoa(limit) + " headers"}
+	return &MalformedError{
+		431, codec + ".too_many_headers", "the message has more than " + strconv.Itoa(limit) + " headers",
+	}
 }
 
 // AsMalformed returns the *Malformed in err's chain, or nil.

@@ -11,7 +11,9 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 	h := &Head{Method: "GET", Scheme: "http", Authority: "Host:80", Path: "/a?b"}
 	h.Fields.Append("x-a", "1")
 	h.Fields.Append("x-a", "2")
-	for name, want := range map[string]string{":method": "GET", ":scheme": "http", ":authority": "Host:80", "host": "Host:80", ":path": "/a?b", "x-a": "1"} {
+	for name, want := range map[string]string{
+		":method": "GET", ":scheme": "http", ":authority": "Host:80", "host": "Host:80", ":path": "/a?b", "x-a": "1",
+	} {
 		if v, ok := h.Get(name); !ok || v != want {
 			t.Errorf("%s: %q %v", name, v, ok)
 		}

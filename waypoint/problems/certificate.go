@@ -58,19 +58,24 @@ func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) 
 // EndsSoon returns an error when clients are about to refuse the certificate.
 func (c *CertificateMonitor) CheckExpiry() error {
 	if v, _ := c.currentValidity(); v != nil && time.Now().After(v.unreadyAt()) {
-		return fmt.Errorf("the workload certificate expires at %s and has not been renewed", v.notAfter.Format(time.RFC3339))
+		return fmt.Errorf("the workload certificate expires at %s and has not been renewed",
+			v.notAfter.Format(time.RFC3339))
 	}
 	return nil
 }
 
 // Problems implements [Source].
 func (c *CertificateMonitor) Problems() []Problem {
-	p := Problem{Kind: CertificateUnavailable, Serves: ServesAll, Hint: "Check the logs of istiod, or of the CA set in MeshConfig, for errors about this pod."}
+	p := Problem{
+		Kind: CertificateUnavailable, Serves: ServesAll,
+		Hint: "Check the logs of istiod, or of the CA set in MeshConfig, for errors about this pod.",
+	}
 	v, cause := c.currentValidity()
 	now := time.Now()
 	if v == nil {
 		p.ActiveAt = c.Started.Add(controlPlaneGrace)
-		p.Reason, p.Serves, p.Since = "no workload certificate has been issued, so clients cannot connect", ServesNone, c.Started
+		p.Reason, p.Serves, p.Since = "no workload certificate has been issued, so clients cannot connect",
+			ServesNone, c.Started
 		if cause != nil {
 			p.Error = cause.Error()
 		}
@@ -79,11 +84,14 @@ func (c *CertificateMonitor) Problems() []Problem {
 	expiry := v.notAfter.Format(time.RFC3339)
 	switch begin := v.notAfter.Add(-v.lifetime() / warnLifetimeDivisor); {
 	case now.After(v.notAfter):
-		p.Reason, p.Serves, p.Since = "the workload certificate expired at "+expiry+" and has not been renewed; clients reject it", ServesNone, v.notAfter
+		p.Reason, p.Serves, p.Since = "the workload certificate expired at "+expiry+
+			" and has not been renewed; clients reject it", ServesNone, v.notAfter
 	case now.After(v.unreadyAt()):
-		p.Reason, p.Serves, p.Since = "the workload certificate has not been renewed and expires at "+expiry+"; the pod is no longer ready", ServesNone, v.unreadyAt()
+		p.Reason, p.Serves, p.Since = "the workload certificate has not been renewed and expires at "+expiry+
+			"; the pod is no longer ready", ServesNone, v.unreadyAt()
 	default:
-		p.Reason, p.Since, p.ActiveAt = "the workload certificate has not been renewed; clients will reject it after it expires at "+expiry, begin, begin
+		p.Reason, p.Since, p.ActiveAt = "the workload certificate has not been renewed; clients will reject it "+
+			"after it expires at "+expiry, begin, begin
 	}
 	return []Problem{p}
 }
@@ -135,7 +143,8 @@ func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 func (h *HandshakeMonitor) Problems() []Problem {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return append(h.clientCertRejected.toProblems("the waypoint rejects the certificates of clients, so they cannot connect"),
+	return append(
+		h.clientCertRejected.toProblems("the waypoint rejects the certificates of clients, so they cannot connect"),
 		h.ownCertRejected.toProblems("clients reject the waypoint's certificate")...)
 }
 
@@ -144,7 +153,9 @@ func (r *handshakeFailures) toProblems(reason string) []Problem {
 		return nil
 	}
 	return []Problem{{
-		Kind: CertificateRejected, Reason: reason, Error: r.lastErr.Error(), Affects: "client " + r.lastClient, Serves: ServesNone, Since: r.firstAt,
-		Hint: "Check that the client's ztunnel and this pod have the same root certificate, and restart the one with the older root (" + strconv.Itoa(r.count) + " connections have failed so far).",
+		Kind: CertificateRejected, Reason: reason, Error: r.lastErr.Error(), Affects: "client " + r.lastClient,
+		Serves: ServesNone, Since: r.firstAt,
+		Hint: "Check that the client's ztunnel and this pod have the same root certificate, and restart the one " +
+			"with the older root (" + strconv.Itoa(r.count) + " connections have failed so far).",
 	}}
 }

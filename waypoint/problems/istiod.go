@@ -23,8 +23,11 @@ func IstiodSource(client *xdsclient.Client, started time.Time, serving func() bo
 			serves = ServesLastGood
 		}
 		return []Problem{{
-			Kind: IstiodUnreachable, Reason: "istiod is unreachable, so changes to policies, routes and endpoints are not applied", Error: st.LastError, Serves: serves, Since: since, ActiveAt: since.Add(controlPlaneGrace),
-			Hint: "Check that istiod is running and that this pod can reach Service istiod on port 15012. Also check istiod's logs for errors about this pod.",
+			Kind:   IstiodUnreachable,
+			Reason: "istiod is unreachable, so changes to policies, routes and endpoints are not applied",
+			Error:  st.LastError, Serves: serves, Since: since, ActiveAt: since.Add(controlPlaneGrace),
+			Hint: "Check that istiod is running and that this pod can reach Service istiod on port 15012. Also " +
+				"check istiod's logs for errors about this pod.",
 		}}
 	}
 }

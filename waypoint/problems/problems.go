@@ -32,7 +32,10 @@ const (
 )
 
 // Kinds are all of them.
-var AllKinds = []Kind{IstiodUnreachable, CertificateUnavailable, CertificateRejected, ServiceDown, PortClosed, ConfigFailsClosed, ConfigStale, ConfigPartlySupported}
+var AllKinds = []Kind{
+	IstiodUnreachable, CertificateUnavailable, CertificateRejected, ServiceDown, PortClosed, ConfigFailsClosed,
+	ConfigStale, ConfigPartlySupported,
+}
 
 var logMessages = map[Kind]string{
 	IstiodUnreachable:      "istiod is unreachable",
@@ -134,7 +137,9 @@ func (l *List) pollSources() (all []Problem, due time.Time) {
 		since[id] = p.Since
 	}
 	l.firstSeen = since
-	slices.SortStableFunc(all, func(a, b Problem) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Affects, b.Affects)) })
+	slices.SortStableFunc(all, func(a, b Problem) int {
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Affects, b.Affects))
+	})
 	return all, due
 }
 
@@ -189,5 +194,6 @@ func (p *Problem) writeLog(log *slog.Logger, parts int) {
 	if parts > 1 {
 		attrs = append(attrs, slog.Int("parts", parts))
 	}
-	log.LogAttrs(context.Background(), level, logMessages[p.Kind], append(attrs, slog.String("serves", string(p.Serves)))...)
+	log.LogAttrs(context.Background(), level, logMessages[p.Kind],
+		append(attrs, slog.String("serves", string(p.Serves)))...)
 }

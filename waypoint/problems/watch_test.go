@@ -38,7 +38,8 @@ func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 			synctest.Wait()
 			mu.Lock()
 			defer mu.Unlock()
-			if logged := log.String(); polls != wantPolls || !strings.Contains(logged, want) || want == "" && logged != "" {
+			if logged := log.String(); polls != wantPolls || !strings.Contains(logged, want) ||
+				want == "" && logged != "" {
 				t.Errorf("%d looks, want %d; the log has %q, want %q", polls, wantPolls, logged, want)
 			}
 			polls = 0
@@ -59,7 +60,9 @@ func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 		}
 		after(time.Hour, 11, "")
 
-		set(Problem{Kind: CertificateUnavailable, Reason: "ends", ActiveAt: time.Now().Add(time.Hour)}, Problem{Kind: IstiodUnreachable, Reason: "away", ActiveAt: time.Now().Add(5 * time.Second)})
+		set(Problem{Kind: CertificateUnavailable, Reason: "ends", ActiveAt: time.Now().Add(time.Hour)}, Problem{
+			Kind: IstiodUnreachable, Reason: "away", ActiveAt: time.Now().Add(5 * time.Second),
+		})
 		notifier.Notify()
 		after(4*time.Second, 1, "")
 		if all := l.Current(); len(all) > 0 {

@@ -25,12 +25,16 @@ type number interface {
 
 // Counter is a figure that only grows.
 func Counter[N number](name string, value func() N, help string) Metric {
-	return Metric{Name: name, Help: help, Type: prometheus.CounterValue, Collect: func(emit EmitFunc) { emit(float64(value())) }}
+	return Metric{
+		Name: name, Help: help, Type: prometheus.CounterValue, Collect: func(emit EmitFunc) { emit(float64(value())) },
+	}
 }
 
 // Gauge is a figure that has a value at any time.
 func Gauge[N number](name string, value func() N, help string) Metric {
-	return Metric{Name: name, Help: help, Type: prometheus.GaugeValue, Collect: func(emit EmitFunc) { emit(float64(value())) }}
+	return Metric{
+		Name: name, Help: help, Type: prometheus.GaugeValue, Collect: func(emit EmitFunc) { emit(float64(value())) },
+	}
 }
 
 // Truth is 1 for what is true.

@@ -33,7 +33,9 @@ type emptyConfigGuard struct {
 // withdrawn tells what istiod has taken away altogether.
 func detectEmptyConfig(active, next *compiled.Config) (config.UnappliedResource, bool) {
 	all := func(removed, url string) (config.UnappliedResource, bool) {
-		return config.UnappliedResource{Resource: "every " + removed, Reason: "istiod removed every " + removed, UsesLastGood: true, TypeURL: url}, true
+		return config.UnappliedResource{
+			Resource: "every " + removed, Reason: "istiod removed every " + removed, UsesLastGood: true, TypeURL: url,
+		}, true
 	}
 	switch {
 	case len(active.Listeners) > 0 && len(next.Listeners) == 0:
@@ -57,7 +59,8 @@ func (w *emptyConfigGuard) remainingDelay(active, next *compiled.Config, stream 
 	case !began:
 		w.deadline, w.streamNumber, w.confirmed = time.Now().Add(w.delay), stream, false
 	case w.confirmed || !time.Now().Before(w.deadline):
-		w.log.Error("applied an empty configuration; no traffic is being served", "why", removed.Reason, "confirmed", w.confirmed)
+		w.log.Error("applied an empty configuration; no traffic is being served", "why", removed.Reason,
+			"confirmed", w.confirmed)
 		w.delayed = config.UnappliedResource{}
 		return 0
 	}
@@ -85,6 +88,7 @@ func (w *emptyConfigGuard) unapplied() []config.UnappliedResource {
 		return nil
 	}
 	held := w.delayed
-	held.Reason = fmt.Sprintf("%s; the proxy will apply this change at %s, or earlier if istiod sends it again after a reconnect", held.Reason, w.deadline.Format(time.RFC3339))
+	held.Reason = fmt.Sprintf("%s; the proxy will apply this change at %s, or earlier if istiod sends it again "+
+		"after a reconnect", held.Reason, w.deadline.Format(time.RFC3339))
 	return []config.UnappliedResource{held}
 }

@@ -19,15 +19,30 @@ func TestEmptyConfigNeedsDelayOrConfirmation(t *testing.T) {
 		event      func(w *emptyConfigGuard)
 		wantActive bool // next is in force afterwards
 	}{
-		"nothing":                      {noListener, func(*emptyConfigGuard) {}, false},
-		"the same stream says it":      {noListener, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeListener, full, noListener, 1) }, false},
-		"another stream says it":       {noListener, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeListener, full, noListener, 2) }, true},
-		"another stream, another type": {noListener, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeCluster, full, noListener, 2) }, false},
-		"another stream has them":      {noListener, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeListener, full, full, 2) }, false},
-		"no clusters on another":       {noCluster, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeCluster, full, noCluster, 2) }, true},
-		"most of the time passes":      {noListener, func(*emptyConfigGuard) { time.Sleep(emptyConfigDelay - time.Second) }, false},
-		"all of it passes":             {noListener, func(*emptyConfigGuard) { time.Sleep(emptyConfigDelay) }, true},
-		"they come back in between":    {noListener, func(w *emptyConfigGuard) { time.Sleep(emptyConfigDelay); w.remainingDelay(full, full, 1) }, false},
+		"nothing": {noListener, func(*emptyConfigGuard) {}, false},
+		"the same stream says it": {
+			noListener, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeListener, full, noListener, 1) }, false,
+		},
+		"another stream says it": {
+			noListener, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeListener, full, noListener, 2) }, true,
+		},
+		"another stream, another type": {
+			noListener, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeCluster, full, noListener, 2) }, false,
+		},
+		"another stream has them": {
+			noListener, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeListener, full, full, 2) }, false,
+		},
+		"no clusters on another": {
+			noCluster, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeCluster, full, noCluster, 2) }, true,
+		},
+		"most of the time passes": {
+			noListener, func(*emptyConfigGuard) { time.Sleep(emptyConfigDelay - time.Second) }, false,
+		},
+		"all of it passes": {noListener, func(*emptyConfigGuard) { time.Sleep(emptyConfigDelay) }, true},
+		"they come back in between": {
+			noListener, func(w *emptyConfigGuard) { time.Sleep(emptyConfigDelay); w.remainingDelay(full, full, 1) },
+			false,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -39,7 +54,8 @@ func TestEmptyConfigNeedsDelayOrConfirmation(t *testing.T) {
 					t.Fatalf("held back for %v", wait)
 				}
 				c.event(w)
-				if got := w.remainingDelay(full, c.next, 2) == 0; got != c.wantActive || (len(w.unapplied()) == 0) != c.wantActive {
+				if got := w.remainingDelay(full, c.next, 2) == 0; got != c.wantActive ||
+					(len(w.unapplied()) == 0) != c.wantActive {
 					t.Errorf("in force: %v, behind: %v", got, w.unapplied())
 				}
 			})

@@ -66,7 +66,10 @@ func (u *Updater) Problems() (all []problems.Problem) {
 		all = append(all, problems.Problem{Kind: problems.PortClosed, Reason: err.Error(), Serves: problems.ServesNone})
 	}
 	for _, b := range u.unappliedResources() {
-		p := problems.Problem{Kind: problems.ConfigFailsClosed, Reason: b.Reason, Hint: troubleshootingHint(&b), Affects: b.Resource, Serves: problems.ServesNone}
+		p := problems.Problem{
+			Kind: problems.ConfigFailsClosed, Reason: b.Reason, Hint: troubleshootingHint(&b), Affects: b.Resource,
+			Serves: problems.ServesNone,
+		}
 		if b.UsesLastGood {
 			p.Kind, p.Serves = problems.ConfigStale, problems.ServesLastGood
 		}
@@ -74,7 +77,9 @@ func (u *Updater) Problems() (all []problems.Problem) {
 	}
 	report := u.activeFaults()
 	inexact := func(reason, part string) {
-		all = append(all, problems.Problem{Kind: problems.ConfigPartlySupported, Reason: reason, Affects: part, Serves: problems.ServesAll})
+		all = append(all, problems.Problem{
+			Kind: problems.ConfigPartlySupported, Reason: reason, Affects: part, Serves: problems.ServesAll,
+		})
 	}
 	noted := map[string]bool{} // one remark can concern every service
 	for _, n := range report.Notes {
@@ -100,7 +105,8 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 	case b.TypeURL == xdsclient.TypeCluster:
 		return "Check the DestinationRule for " + host + " and any EnvoyFilter that patches its cluster."
 	}
-	return "Check the most recently changed EnvoyFilter, WasmPlugin, TrafficExtension, VirtualService or HTTPRoute for " + host + "."
+	return "Check the most recently changed EnvoyFilter, WasmPlugin, TrafficExtension, VirtualService or " +
+		"HTTPRoute for " + host + "."
 }
 
 // serving returns the faults of the Program in force. While a newer one waits, they are what they were when somebody asked last: within a second, for the log asks.
@@ -122,7 +128,8 @@ func (u *Updater) unappliedResources() []config.UnappliedResource {
 		}
 		for _, e := range u.XDS.Failures(url) {
 			out = append(out, config.UnappliedResource{
-				Resource: url[strings.LastIndexByte(url, '.')+1:] + " " + e.Name, Reason: e.Failure.Details, UsesLastGood: e.Accepted != nil,
+				Resource: url[strings.LastIndexByte(url, '.')+1:] + " " + e.Name, Reason: e.Failure.Details,
+				UsesLastGood: e.Accepted != nil,
 			})
 		}
 	}

@@ -85,8 +85,10 @@ const secretRetentionDelay = 5 * time.Second
 // New returns an Updater without a configuration.
 func New(o Options) *Updater {
 	return &Updater{
-		Options: o, activeReport: &config.Report{}, compiler: config.New(o.Compiler), checker: config.NewChecker(), changes: config.Changes{}, wakeup: problems.NewNotifier(),
-		recompiledClusters: map[string]bool{}, pendingClusters: map[string]bool{}, emptyGuard: emptyConfigGuard{log: o.Log, delay: emptyConfigDelay},
+		Options: o, activeReport: &config.Report{}, compiler: config.New(o.Compiler), checker: config.NewChecker(),
+		changes: config.Changes{}, wakeup: problems.NewNotifier(),
+		recompiledClusters: map[string]bool{}, pendingClusters: map[string]bool{},
+		emptyGuard: emptyConfigGuard{log: o.Log, delay: emptyConfigDelay},
 	}
 }
 
@@ -102,7 +104,8 @@ func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 	good := config.ResourceSet{}
 	for _, r := range up.Changed {
 		u.receivedBytes.Add(int64(r.Len()))
-		accepted, invalid := u.checker.Accept(up.TypeURL, r.Name, config.Resource{Raw: r.Value, RawFields: r.Fields}, u.acceptedResource(up.TypeURL, r.Name))
+		accepted, invalid := u.checker.Accept(up.TypeURL, r.Name, config.Resource{Raw: r.Value, RawFields: r.Fields},
+			u.acceptedResource(up.TypeURL, r.Name))
 		for _, p := range invalid {
 			rejected = append(rejected, r.Reject(p.Field, p.Reason))
 		}

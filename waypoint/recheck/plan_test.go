@@ -102,7 +102,8 @@ func TestRequestActionAfterPush(t *testing.T) {
 		current, _ := buildPlanAndAdmit(c.current)
 		clone := snapshots.Clone()
 		for name, s := range map[string]*Snapshots{"snapshots": snapshots, "clone": &clone} {
-			if got := Request(old, current, s, FixedAttributes{}); got.Action != c.want || (got.Denial != nil) != (c.want == Deny) {
+			if got := Request(old, current, s, FixedAttributes{}); got.Action != c.want ||
+				(got.Denial != nil) != (c.want == Deny) {
 				t.Errorf("%q to %q (%s): got %+v, want action %d", c.old, c.current, name, got, c.want)
 			}
 		}
@@ -118,7 +119,8 @@ func TestResetClearsSnapshots(t *testing.T) {
 	s.Save(x)
 	saved := &s.list[0]
 	s.Reset()
-	if _, ok := saved.state.Get("key"); ok || len(s.list) != 0 || saved.head.Path != "" || saved.metadata.Get("jwt", "sub") != nil {
+	if _, ok := saved.state.Get("key"); ok || len(s.list) != 0 || saved.head.Path != "" ||
+		saved.metadata.Get("jwt", "sub") != nil {
 		t.Errorf("after Reset, the snapshot is %+v", saved)
 	}
 }

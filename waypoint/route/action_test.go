@@ -19,7 +19,8 @@ import (
 // noted is like one, for a route of which something may be noted.
 func compileRouteWithNotes(t testing.TB, action string) *Route {
 	t.Helper()
-	cfg, _, err := compileYAML(t, `{virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, `+action+`}]}]}`)
+	cfg, _, err := compileYAML(t,
+		`{virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, `+action+`}]}]}`)
 	if err != nil {
 		t.Fatalf("%s: %v", action, err)
 	}
@@ -31,11 +32,14 @@ func TestClustersAndWeights(t *testing.T) {
 	if f.NotFoundStatus != 404 || !reflect.DeepEqual(f.Clusters, []WeightedCluster{{Name: "c", Weight: 1}}) {
 		t.Errorf("one cluster: %+v", f)
 	}
-	f = compileOneRoute(t, `route: {weighted_clusters: {clusters: [{name: a, weight: 4294967294}, {name: b, weight: 1}]}}`).Forward
+	f = compileOneRoute(t,
+		`route: {weighted_clusters: {clusters: [{name: a, weight: 4294967294}, {name: b, weight: 1}]}}`).Forward
 	if f.TotalWeight != 1<<32-1 || f.PickCluster(1<<32-3).Name != "a" || f.PickCluster(1<<32-2).Name != "b" {
 		t.Errorf("the greatest sum of weights: %+v", f)
 	}
-	f = compileOneRoute(t, `route: {weighted_clusters: {clusters: [{name: a, weight: 1}, {name: b, weight: 1}, {name: c, weight: 1}]}}`).Forward
+	f = compileOneRoute(t,
+		`route: {weighted_clusters: {clusters: [{name: a, weight: 1}, {name: b, weight: 1}, {name: c, weight: 1}]}}`).
+		Forward
 	for i, want := range []string{"a", "b", "c", "a"} {
 		if got := f.PickCluster(uint64(i)).Name; got != want {
 			t.Errorf("%d chooses %s, want %s", i, got, want)
@@ -58,14 +62,21 @@ func TestRetryBounds(t *testing.T) {
 		"@type": type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig}}`
 	for policy, change := range map[string]func(*RetryPolicy){
 		`num_retries: 0`: func(r *RetryPolicy) { r.MaxRetries = 0 },
-		`host_selection_retry_max_attempts: 1000000`:            func(r *RetryPolicy) { r.MaxHostPicks = 65536 },
-		`retry_back_off: {base_interval: 1s}`:                   func(r *RetryPolicy) { r.BackoffBase, r.BackoffMax = time.Second, 10*time.Second },
-		`retry_back_off: {base_interval: 1s, max_interval: 1s}`: func(r *RetryPolicy) { r.BackoffBase, r.BackoffMax = time.Second, time.Second },
+		`host_selection_retry_max_attempts: 1000000`: func(r *RetryPolicy) { r.MaxHostPicks = 65536 },
+		`retry_back_off: {base_interval: 1s}`: func(r *RetryPolicy) {
+			r.BackoffBase, r.BackoffMax = time.Second, 10*time.Second
+		},
+		`retry_back_off: {base_interval: 1s, max_interval: 1s}`: func(r *RetryPolicy) {
+			r.BackoffBase, r.BackoffMax = time.Second, time.Second
+		},
 		priorities: func(r *RetryPolicy) { r.PriorityUpdateFrequency = 1 },
 	} {
-		want := &RetryPolicy{MaxRetries: 1, MaxHostPicks: 1, BackoffBase: 25 * time.Millisecond, BackoffMax: 250 * time.Millisecond}
+		want := &RetryPolicy{
+			MaxRetries: 1, MaxHostPicks: 1, BackoffBase: 25 * time.Millisecond, BackoffMax: 250 * time.Millisecond,
+		}
 		change(want)
-		if got := compileOneRoute(t, `route: {cluster: c, retry_policy: {`+policy+`}}`).Forward.Retry; !reflect.DeepEqual(got, want) {
+		if got := compileOneRoute(t,
+			`route: {cluster: c, retry_policy: {`+policy+`}}`).Forward.Retry; !reflect.DeepEqual(got, want) {
 			t.Errorf("%s:\n got %+v\nwant %+v", policy, got, want)
 		}
 	}
@@ -90,7 +101,9 @@ func TestMostSpecificMirrorsApply(t *testing.T) {
 // A denominator that is not known counts as a hundred.
 func TestUnknownDenominatorMeansHundred(t *testing.T) {
 	for _, denominator := range []string{"3", "-1"} {
-		cfg, _, err := compileYAML(t, `{request_mirror_policies: [{cluster: m, runtime_fraction: {default_value: {numerator: 5, denominator: `+denominator+`}}}],
+		cfg, _, err := compileYAML(t,
+			`{request_mirror_policies: [{cluster: m, runtime_fraction: {default_value: {numerator: 5, denominator: `+
+				denominator+`}}}],
 			virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, route: {cluster: c}}]}]}`)
 		if err != nil {
 			t.Fatal(err)
@@ -107,7 +120,8 @@ func TestSubstitutions(t *testing.T) {
 		groups int
 		want   string // "": malformed
 	}{
-		{`\0`, 0, "${0}"}, {`\9x`, 9, "${9}x"}, {`\10`, 10, "${1}0"}, {`a\\`, 0, `a\`}, {`\\1`, 1, `\1`}, {`$1`, 1, "$$1"},
+		{`\0`, 0, "${0}"}, {`\9x`, 9, "${9}x"}, {`\10`, 10, "${1}0"}, {`a\\`, 0, `a\`}, {`\\1`, 1, `\1`},
+		{`$1`, 1, "$$1"},
 		{`\2`, 1, ""}, {`a\`, 1, ""}, {`\/`, 9, ""}, {`\:`, 10, ""},
 	} {
 		if got, ok := ConvertSubstitution(c.text, c.groups); got != c.want || ok != (c.want != "") {
@@ -142,14 +156,16 @@ func TestDirectResponseLocationByStatus(t *testing.T) {
 func TestHashWithoutInputReturnsFalse(t *testing.T) {
 	newCookie := func(*HashPolicy) string { return "made" }
 	for _, policy := range []string{
-		`{header: {header_name: x-none}}`, `{query_parameter: {name: none}}`, `{cookie: {name: none}}`, `{connection_properties: {source_ip: true}}`,
+		`{header: {header_name: x-none}}`, `{query_parameter: {name: none}}`, `{cookie: {name: none}}`,
+		`{connection_properties: {source_ip: true}}`,
 	} {
 		f := compileOneRoute(t, "route: {cluster: c, hash_policy: ["+policy+"]}").Forward
 		if got, ok := f.Hash(newRequest("h", "/"), netip.Addr{}, newCookie); ok || got != 0 {
 			t.Errorf("%s: %x, %t", policy, got, ok)
 		}
 	}
-	r := compileRouteWithNotes(t, `route: {cluster: c, hash_policy: [{connection_properties: {source_ip: false}}, {filter_state: {key: k}}]}`)
+	r := compileRouteWithNotes(t,
+		`route: {cluster: c, hash_policy: [{connection_properties: {source_ip: false}}, {filter_state: {key: k}}]}`)
 	if got := r.Forward.HashPolicies; len(got) != 0 {
 		t.Errorf("policies that name nothing: %+v", got)
 	}
@@ -157,7 +173,8 @@ func TestHashWithoutInputReturnsFalse(t *testing.T) {
 
 // No bit of a policy's hash is lost when the next one is added.
 func TestCombinedHashIsRotated(t *testing.T) {
-	f := compileOneRoute(t, `route: {cluster: c, hash_policy: [{header: {header_name: x-a}}, {header: {header_name: x-a}}]}`).Forward
+	f := compileOneRoute(t,
+		`route: {cluster: c, hash_policy: [{header: {header_name: x-a}}, {header: {header_name: x-a}}]}`).Forward
 	for _, v := range strings.Split("abcdefgh", "") {
 		sum := xxhash.Sum64String(v)
 		if got, _ := f.Hash(newRequest("h", "/", "x-a", v), netip.Addr{}, noCookie); got != (sum<<1|sum>>63)^sum {
@@ -169,9 +186,11 @@ func TestCombinedHashIsRotated(t *testing.T) {
 // Max-Age is in whole seconds. A cookie without one lasts for the session.
 func TestCookieMaxAge(t *testing.T) {
 	for ttl, want := range map[string]string{
-		``: `sid="v"; HttpOnly`, `, ttl: 0s`: `sid="v"; HttpOnly`, `, ttl: 0.9s`: `sid="v"; HttpOnly`, `, ttl: 1s`: `sid="v"; Max-Age=1; HttpOnly`,
+		``: `sid="v"; HttpOnly`, `, ttl: 0s`: `sid="v"; HttpOnly`, `, ttl: 0.9s`: `sid="v"; HttpOnly`,
+		`, ttl: 1s`: `sid="v"; Max-Age=1; HttpOnly`,
 	} {
-		p := compileOneRoute(t, `route: {cluster: c, hash_policy: [{cookie: {name: sid`+ttl+`}}]}`).Forward.HashPolicies[0]
+		p := compileOneRoute(t,
+			`route: {cluster: c, hash_policy: [{cookie: {name: sid`+ttl+`}}]}`).Forward.HashPolicies[0]
 		if got := p.SetCookie("v"); got != want {
 			t.Errorf("%q: %s, want %s", ttl, got, want)
 		}
@@ -185,7 +204,8 @@ func TestChangesResponses(t *testing.T) {
 		"response" + add: true, "response" + remove: true, "response" + add + "response" + remove: true,
 	} {
 		// The weighted cluster is a later level, which changes nothing.
-		if got := compileOneRoute(t, ops+`route: {weighted_clusters: {clusters: [{name: c, weight: 1}]}}`).VirtualHost.Config.ChangesResponses; got != want {
+		if got := compileOneRoute(t, ops+`route: {weighted_clusters: {clusters: [{name: c, weight: 1}]}}`).
+			VirtualHost.Config.ChangesResponses; got != want {
 			t.Errorf("%q: %t", ops, got)
 		}
 	}
@@ -193,7 +213,8 @@ func TestChangesResponses(t *testing.T) {
 
 // Operators see the response at hand; the record is as before afterwards.
 func TestApplyResponseRestoresRecord(t *testing.T) {
-	r := compileOneRoute(t, `response_headers_to_add: [{header: {key: x-code, value: "%RESPONSE_CODE%"}}], route: {cluster: c}`)
+	r := compileOneRoute(t,
+		`response_headers_to_add: [{header: {key: x-code, value: "%RESPONSE_CODE%"}}], route: {cluster: c}`)
 	h, before := &message.Head{Status: 201}, &message.Head{Status: 100}
 	rec := &telemetry.Record{ResponseHeaders: before, ResponseCode: 100}
 	r.ApplyResponse(h, nil, rec)

@@ -151,7 +151,9 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *Config) (*VirtualHost, error) {
 	defer func(outer error) { c.routeErr = outer }(c.routeErr)
 	host := &VirtualHost{Name: v.GetName(), Metadata: v.GetMetadata(), Config: cfg,
-		AttemptCountInRequest: v.GetIncludeRequestAttemptCount(), AttemptCountInResponse: v.GetIncludeAttemptCountInResponse(), SendTimeoutRetryHeader: v.GetIncludeIsTimeoutRetryHeader()}
+		AttemptCountInRequest:  v.GetIncludeRequestAttemptCount(),
+		AttemptCountInResponse: v.GetIncludeAttemptCountInResponse(),
+		SendTimeoutRetryHeader: v.GetIncludeIsTimeoutRetryHeader()}
 	if len(v.GetDomains()) == 0 {
 		return nil, errors.New("domains: must not be empty")
 	}
@@ -199,7 +201,9 @@ func (v *VirtualHost) requireTLS(want routev3.VirtualHost_TlsRequirementType) {
 	v.tlsRedirect = &Route{VirtualHost: v, Redirect: &Redirect{Status: 301, HTTPS: true}}
 }
 
-func (c *compiler) compileRoute(r *routev3.Route, path string, v *routev3.VirtualHost, host *VirtualHost) (*Route, error) {
+func (c *compiler) compileRoute(
+	r *routev3.Route, path string, v *routev3.VirtualHost, host *VirtualHost,
+) (*Route, error) {
 	defer func(outer error) { c.routeErr = outer }(c.routeErr)
 	if err := r.Validate(); err != nil {
 		return nil, err
@@ -238,7 +242,8 @@ func (c *compiler) compileRoute(r *routev3.Route, path string, v *routev3.Virtua
 // fraction reads a RuntimeFractionalPercent. There is no runtime: its key is reported and the default holds.
 func (c *compiler) compileFraction(f *corev3.RuntimeFractionalPercent, path string) *Fraction {
 	if key := f.GetRuntimeKey(); key != "" {
-		c.addNote(path+".runtime_key", fmt.Sprintf("Envoy runtime keys are not supported; using the default value of %q", key))
+		c.addNote(path+".runtime_key",
+			fmt.Sprintf("Envoy runtime keys are not supported; using the default value of %q", key))
 	}
 	n, denominator := xdsvalue.Fraction(f.GetDefaultValue())
 	return &Fraction{n, denominator}
@@ -260,7 +265,8 @@ func (c *compiler) auditFields(m protoreflect.Message, path string) {
 			c.failRoute(errors.New(fieldPath + " is not supported"))
 		case rule.Class == xdsfields.Reported:
 			c.addNote(fieldPath, "is not supported and is ignored")
-		case rule.Class != xdsfields.Supported || rule.CoversSubfields, f.Name() == "virtual_hosts", f.Name() == "routes", f.IsMap(), !isRouteMessage(f.Message()):
+		case rule.Class != xdsfields.Supported || rule.CoversSubfields, f.Name() == "virtual_hosts",
+			f.Name() == "routes", f.IsMap(), !isRouteMessage(f.Message()):
 		case f.IsList():
 			list := m.Get(f).List()
 			for k := range list.Len() {

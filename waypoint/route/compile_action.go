@@ -21,7 +21,9 @@ import (
 const defaultTimeout = 15 * time.Second
 
 // forward compiles a RouteAction.
-func (c *compiler) compileForward(a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost) (f *Forward, err error) {
+func (c *compiler) compileForward(
+	a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost,
+) (f *Forward, err error) {
 	f = &Forward{
 		NotFoundStatus: 503, Timeout: xdsvalue.Duration(a.GetTimeout(), defaultTimeout),
 		PrefixRewrite: a.GetPrefixRewrite(), match: m,
@@ -79,9 +81,12 @@ func (c *compiler) compileWeightedClusters(f *Forward, w *routev3.WeightedCluste
 		if (wc.GetName() == "") == (wc.GetClusterHeader() == "") {
 			return fmt.Errorf("%s: exactly one of name and cluster_header must be set", fieldPath)
 		}
-		out := WeightedCluster{Name: wc.GetName(), Weight: wc.GetWeight().GetValue(), HostRewrite: wc.GetHostRewriteLiteral()}
+		out := WeightedCluster{
+			Name: wc.GetName(), Weight: wc.GetWeight().GetValue(), HostRewrite: wc.GetHostRewriteLiteral(),
+		}
 		sum += uint64(out.Weight)
-		err := c.compileScope(&out.Scope, path+"."+fieldPath, wc.GetRequestHeadersToAdd(), wc.GetRequestHeadersToRemove(),
+		err := c.compileScope(&out.Scope, path+"."+fieldPath, wc.GetRequestHeadersToAdd(),
+			wc.GetRequestHeadersToRemove(),
 			wc.GetResponseHeadersToAdd(), wc.GetResponseHeadersToRemove(), wc.GetTypedPerFilterConfig())
 		if err != nil {
 			return wrapFieldError(fieldPath, err)
@@ -100,7 +105,9 @@ func (c *compiler) compileWeightedClusters(f *Forward, w *routev3.WeightedCluste
 
 func (c *compiler) compileRewrites(f *Forward, a *routev3.RouteAction, path string) (err error) {
 	n := 0
-	for _, set := range []bool{f.PrefixRewrite != "", a.GetRegexRewrite() != nil, a.GetPathRewrite() != "", a.GetPathRewritePolicy() != nil} {
+	for _, set := range []bool{
+		f.PrefixRewrite != "", a.GetRegexRewrite() != nil, a.GetPathRewrite() != "", a.GetPathRewritePolicy() != nil,
+	} {
 		if set {
 			n++
 		}
@@ -145,7 +152,9 @@ func (c *compiler) compileRegexRewrite(path string, m *matcherv3.RegexMatchAndSu
 	s, ok := ConvertSubstitution(m.GetSubstitution(), re.NumSubexp())
 	if !ok {
 		// Envoy takes it, and RE2 then replaces nothing.
-		c.addNote(path+".substitution", fmt.Sprintf("%q is malformed or refers to a group that the pattern does not have; the rewrite is skipped", m.GetSubstitution()))
+		c.addNote(path+".substitution",
+			fmt.Sprintf("%q is malformed or refers to a group that the pattern does not have; the rewrite is skipped",
+				m.GetSubstitution()))
 		s = "${0}"
 	}
 	return &RegexRewrite{re, s}, nil
@@ -176,7 +185,8 @@ func ConvertSubstitution(s string, groups int) (string, bool) {
 // timeouts reads the limits beside timeout. istiod sends the deprecated max_grpc_timeout like that one. With max_stream_duration Envoy looks
 // at that instead of max_grpc_timeout; its limit on grpc-timeout is taken as one here.
 func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path string) {
-	f.IdleTimeout, f.MaxStreamDuration = timeoutOverride(a.GetIdleTimeout()), timeoutOverride(a.GetMaxStreamDuration().GetMaxStreamDuration())
+	f.IdleTimeout, f.MaxStreamDuration = timeoutOverride(a.GetIdleTimeout()),
+		timeoutOverride(a.GetMaxStreamDuration().GetMaxStreamDuration())
 	if a.GetMaxStreamDuration() == nil {
 		if t := a.GetMaxGrpcTimeout(); t != nil {
 			f.UseGRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
@@ -210,7 +220,8 @@ func (f *Forward) compileUpgrades(list []*routev3.RouteAction_UpgradeConfig) err
 		f.Upgrades[token] = on
 		if u.GetConnectConfig() != nil {
 			if token != "connect" {
-				return fmt.Errorf("%s: connect_config requires upgrade_type CONNECT, not %q", indexPath("upgrade_configs", i), u.GetUpgradeType())
+				return fmt.Errorf("%s: connect_config requires upgrade_type CONNECT, not %q",
+					indexPath("upgrade_configs", i), u.GetUpgradeType())
 			}
 			f.TerminatesConnect = on
 		}
@@ -220,7 +231,8 @@ func (f *Forward) compileUpgrades(list []*routev3.RouteAction_UpgradeConfig) err
 
 func (c *compiler) compileRedirect(a *routev3.RedirectAction, path string, m *Match) (*Redirect, error) {
 	r := &Redirect{
-		Status: 301, HTTPS: a.GetHttpsRedirect(), Scheme: a.GetSchemeRedirect(), Host: a.GetHostRedirect(), Port: a.GetPortRedirect(),
+		Status: 301, HTTPS: a.GetHttpsRedirect(), Scheme: a.GetSchemeRedirect(), Host: a.GetHostRedirect(),
+		Port: a.GetPortRedirect(),
 		Path: a.GetPathRedirect(), PrefixRewrite: a.GetPrefixRewrite(), StripQuery: a.GetStripQuery(), match: m,
 	}
 	switch a.GetResponseCode() {

@@ -53,12 +53,15 @@ func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) 
 }
 
 // conditions compiles the list that a field of a RouteMatch is. One that is not supported is left out.
-func compileConditions[M, C any](c *compiler, path, field string, list []M, compile func(M) (C, error)) (out []C, fatal error) {
+func compileConditions[M, C any](
+	c *compiler, path, field string, list []M, compile func(M) (C, error),
+) (out []C, fatal error) {
 	for i, m := range list {
 		if one, err := compile(m); err == nil {
 			out = append(out, one)
 		} else {
-			fatal = errors.Join(fatal, wrapFieldError(indexPath(field, i), c.failRouteIfUnsupported(path+"."+indexPath(field, i), err)))
+			fatal = errors.Join(fatal,
+				wrapFieldError(indexPath(field, i), c.failRouteIfUnsupported(path+"."+indexPath(field, i), err)))
 		}
 	}
 	return out, fatal

@@ -32,7 +32,8 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 	}
 	for _, t := range strings.Split(p.GetRetryOn(), ",") {
 		if t = strings.TrimSpace(t); t != "" && retryTokens[t] == 0 {
-			c.addNote(path+".retry_on", fmt.Sprintf("unknown retry condition %q; list status codes in retriable_status_codes instead", t))
+			c.addNote(path+".retry_on",
+				fmt.Sprintf("unknown retry condition %q; list status codes in retriable_status_codes instead", t))
 		}
 	}
 	if n := p.GetHostSelectionRetryMaxAttempts(); n > 0 {
@@ -102,7 +103,8 @@ func (c *compiler) compileMirrors(a *routev3.RouteAction, path string, v *routev
 			// census reports these fields.
 			continue
 		}
-		m := Mirror{Cluster: p.GetCluster(), Part: Fraction{100, 100}, HostSuffix: !p.GetDisableShadowHostSuffixAppend(),
+		m := Mirror{Cluster: p.GetCluster(), Part: Fraction{100, 100},
+			HostSuffix:   !p.GetDisableShadowHostSuffixAppend(),
 			TraceSampled: optionalBool(p.GetTraceSampled())}
 		if f := p.GetRuntimeFraction(); f != nil {
 			m.Part = *c.compileFraction(f, path+"."+fieldPath+".runtime_fraction")
@@ -120,7 +122,8 @@ func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_
 		case *routev3.RouteAction_HashPolicy_Header_:
 			h.Header = strings.ToLower(s.Header.GetHeaderName())
 			var err error
-			if h.HeaderRewrite, err = c.compileRegexRewrite(indexPath(path+".hash_policy", i)+".header.regex_rewrite", s.Header.GetRegexRewrite()); err != nil {
+			if h.HeaderRewrite, err = c.compileRegexRewrite(indexPath(path+".hash_policy", i)+".header.regex_rewrite",
+				s.Header.GetRegexRewrite()); err != nil {
 				return nil, wrapFieldError(indexPath("hash_policy", i)+".header.regex_rewrite", err)
 			}
 		case *routev3.RouteAction_HashPolicy_Cookie_:

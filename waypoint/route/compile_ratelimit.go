@@ -28,7 +28,8 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 	c := newCompiler(o)
 	for i, l := range list {
 		if l.GetStage() != nil || l.GetDisableKey() != "" { // as in Envoy
-			return nil, nil, wrapFieldError(indexPath("rate_limits", i), errors.New("stage and disable_key are only allowed in a route's rate_limits"))
+			return nil, nil, wrapFieldError(indexPath("rate_limits", i),
+				errors.New("stage and disable_key are only allowed in a route's rate_limits"))
 		}
 	}
 	if limits, err = c.compileRateLimits("", list); err != nil {
@@ -44,7 +45,9 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 }
 
 // CompileHeaders compiles headers that a filter adds. Notes name what is left out.
-func CompileHeaders(field string, add []*corev3.HeaderValueOption, o Options) (ops HeaderOps, notes []string, err error) {
+func CompileHeaders(
+	field string, add []*corev3.HeaderValueOption, o Options,
+) (ops HeaderOps, notes []string, err error) {
 	c := newCompiler(o)
 	ops, err = c.compileHeaderOps("", field, add, nil)
 	return ops, c.notes, err
@@ -64,7 +67,8 @@ func (c *compiler) compileRateLimits(path string, list []*routev3.RateLimit) ([]
 			return nil, wrapFieldError(fieldPath, err)
 		}
 		if l.GetHitsAddend() != nil && path != "" {
-			c.addNote(joinPath(path, fieldPath)+".hits_addend", "is ignored outside a filter's rate_limits, as in Envoy")
+			c.addNote(joinPath(path, fieldPath)+".hits_addend",
+				"is ignored outside a filter's rate_limits, as in Envoy")
 		}
 		out = append(out, r)
 	}
@@ -72,7 +76,9 @@ func (c *compiler) compileRateLimits(path string, list []*routev3.RateLimit) ([]
 }
 
 func (c *compiler) compileRateLimit(path string, l *routev3.RateLimit) (RateLimit, error) {
-	r := RateLimit{Stage: l.GetStage().GetValue(), DisableKey: l.GetDisableKey(), OnStreamDone: l.GetApplyOnStreamDone()}
+	r := RateLimit{
+		Stage: l.GetStage().GetValue(), DisableKey: l.GetDisableKey(), OnStreamDone: l.GetApplyOnStreamDone(),
+	}
 	switch o := l.GetXRatelimitOption(); o {
 	case routev3.RateLimit_UNSPECIFIED:
 	case routev3.RateLimit_OFF:
@@ -104,13 +110,15 @@ func (c *compiler) compileLimitAction(path string, a *routev3.RateLimit_Action) 
 	case *routev3.RateLimit_Action_DestinationCluster_:
 		return destinationClusterAction, nil
 	case *routev3.RateLimit_Action_RequestHeaders_:
-		name, key, skip := strings.ToLower(a.RequestHeaders.GetHeaderName()), a.RequestHeaders.GetDescriptorKey(), a.RequestHeaders.GetSkipIfAbsent()
+		name, key, skip := strings.ToLower(a.RequestHeaders.GetHeaderName()), a.RequestHeaders.GetDescriptorKey(),
+			a.RequestHeaders.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
 			v, ok := x.Request.Get(name)
 			return optionalEntry(key, v, ok, skip)
 		}, nil
 	case *routev3.RateLimit_Action_QueryParameters_:
-		name, key, skip := a.QueryParameters.GetQueryParameterName(), a.QueryParameters.GetDescriptorKey(), a.QueryParameters.GetSkipIfAbsent()
+		name, key, skip := a.QueryParameters.GetQueryParameterName(), a.QueryParameters.GetDescriptorKey(),
+			a.QueryParameters.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
 			v, _, ok := x.Request.QueryParam(name, message.PercentDecode)
 			return optionalEntry(key, v, ok, skip)
@@ -119,7 +127,8 @@ func (c *compiler) compileLimitAction(path string, a *routev3.RateLimit_Action) 
 		return remoteAddressAction, nil
 	case *routev3.RateLimit_Action_MaskedRemoteAddress_:
 		m := a.MaskedRemoteAddress
-		return newMaskedAddressAction(int(xdsvalue.Or(m.GetV4PrefixMaskLen(), 32)), int(xdsvalue.Or(m.GetV6PrefixMaskLen(), 128))), nil
+		return newMaskedAddressAction(int(xdsvalue.Or(m.GetV4PrefixMaskLen(), 32)),
+			int(xdsvalue.Or(m.GetV6PrefixMaskLen(), 128))), nil
 	case *routev3.RateLimit_Action_GenericKey_:
 		e := DescriptorEntry{cmp.Or(a.GenericKey.GetDescriptorKey(), "generic_key"), a.GenericKey.GetDescriptorValue()}
 		return func(*filter.Exchange) (DescriptorEntry, bool) { return e, true }, nil
@@ -129,15 +138,19 @@ func (c *compiler) compileLimitAction(path string, a *routev3.RateLimit_Action) 
 	case *routev3.RateLimit_Action_Metadata:
 		m := a.Metadata
 		fromRoute := m.GetSource() == routev3.RateLimit_Action_MetaData_ROUTE_ENTRY
-		return newMetadataAction(m.GetDescriptorKey(), m.GetMetadataKey(), m.GetDefaultValue(), fromRoute, m.GetSkipIfAbsent()), nil
+		return newMetadataAction(m.GetDescriptorKey(), m.GetMetadataKey(), m.GetDefaultValue(), fromRoute,
+			m.GetSkipIfAbsent()), nil
 	case *routev3.RateLimit_Action_HeaderValueMatch_:
 		m := a.HeaderValueMatch
 		headers, err := compileList("header_value_match.headers", m.GetHeaders(), compileHeaderMatch)
-		return newMatchAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(), m.GetExpectMatch(), headers, (*HeaderMatch).Match), err
+		return newMatchAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(), m.GetExpectMatch(),
+			headers, (*HeaderMatch).Match), err
 	case *routev3.RateLimit_Action_QueryParameterValueMatch_:
 		m := a.QueryParameterValueMatch
-		query, err := compileList("query_parameter_value_match.query_parameters", m.GetQueryParameters(), compileQueryMatch)
-		return newMatchAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(), m.GetExpectMatch(), query, (*QueryMatch).matchDecoded), err
+		query, err := compileList("query_parameter_value_match.query_parameters", m.GetQueryParameters(),
+			compileQueryMatch)
+		return newMatchAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(), m.GetExpectMatch(),
+			query, (*QueryMatch).matchDecoded), err
 	case *routev3.RateLimit_Action_RemoteAddressMatch_:
 		return c.compileAddressMatchAction(path+".remote_address_match", a.RemoteAddressMatch)
 	}
@@ -170,7 +183,9 @@ func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter
 }
 
 // matchAction describes the requests for which all conditions hold, or with expect_match: false the others.
-func newMatchAction[C any](key, value string, expect *wrapperspb.BoolValue, conditions []C, matches func(*C, *message.Head) bool) limitAction {
+func newMatchAction[C any](
+	key, value string, expect *wrapperspb.BoolValue, conditions []C, matches func(*C, *message.Head) bool,
+) limitAction {
 	e, expected := DescriptorEntry{key, value}, xdsvalue.Or(expect, true)
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		for i := range conditions {
@@ -182,14 +197,17 @@ func newMatchAction[C any](key, value string, expect *wrapperspb.BoolValue, cond
 	}
 }
 
-func (c *compiler) compileAddressMatchAction(path string, m *routev3.RateLimit_Action_RemoteAddressMatch) (limitAction, error) {
-	ranges, err := compileList("remote_address_match.address_matcher.ranges", m.GetAddressMatcher().GetRanges(), func(r *xdscorev3.CidrRange) (netip.Prefix, error) {
-		a, err := netip.ParseAddr(r.GetAddressPrefix())
-		if err != nil {
-			return netip.Prefix{}, err
-		}
-		return a.Prefix(int(r.GetPrefixLen().GetValue()))
-	})
+func (c *compiler) compileAddressMatchAction(
+	path string, m *routev3.RateLimit_Action_RemoteAddressMatch,
+) (limitAction, error) {
+	ranges, err := compileList("remote_address_match.address_matcher.ranges", m.GetAddressMatcher().GetRanges(),
+		func(r *xdscorev3.CidrRange) (netip.Prefix, error) {
+			a, err := netip.ParseAddr(r.GetAddressPrefix())
+			if err != nil {
+				return netip.Prefix{}, err
+			}
+			return a.Prefix(int(r.GetPrefixLen().GetValue()))
+		})
 	if err != nil {
 		return nil, err
 	}
@@ -197,7 +215,8 @@ func (c *compiler) compileAddressMatchAction(path string, m *routev3.RateLimit_A
 	if err != nil {
 		return nil, wrapFieldError("remote_address_match.descriptor_value", err)
 	}
-	key, defaultValue, invert := cmp.Or(m.GetDescriptorKey(), "remote_address_match"), m.GetDefaultValue(), m.GetAddressMatcher().GetInvertMatch()
+	key, defaultValue, invert := cmp.Or(m.GetDescriptorKey(), "remote_address_match"), m.GetDefaultValue(),
+		m.GetAddressMatcher().GetInvertMatch()
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		a := remoteAddress(x)
 		if slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(a) }) == invert {

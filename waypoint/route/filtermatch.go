@@ -41,8 +41,10 @@ func CompileFilterMatch(m *routev3.RouteMatch) (out *Match, notes []string, err 
 		name string
 		set  bool
 	}{
-		{"runtime_fraction", m.GetRuntimeFraction() != nil}, {"grpc", m.GetGrpc() != nil}, {"tls_context", m.GetTlsContext() != nil},
-		{"cookies", len(m.GetCookies()) > 0}, {"dynamic_metadata", len(m.GetDynamicMetadata()) > 0}, {"filter_state", len(m.GetFilterState()) > 0},
+		{"runtime_fraction", m.GetRuntimeFraction() != nil}, {"grpc", m.GetGrpc() != nil},
+		{"tls_context", m.GetTlsContext() != nil},
+		{"cookies", len(m.GetCookies()) > 0}, {"dynamic_metadata", len(m.GetDynamicMetadata()) > 0},
+		{"filter_state", len(m.GetFilterState()) > 0},
 	} {
 		if f.set {
 			notes = append(notes, f.name+": is ignored in this position, as in Envoy")
@@ -51,7 +53,10 @@ func CompileFilterMatch(m *routev3.RouteMatch) (out *Match, notes []string, err 
 	if m.GetPathMatchPolicy() != nil {
 		return nil, nil, errors.New("path_match_policy: is not supported")
 	}
-	only := &routev3.RouteMatch{PathSpecifier: m.GetPathSpecifier(), CaseSensitive: m.GetCaseSensitive(), Headers: m.GetHeaders(), QueryParameters: m.GetQueryParameters()}
+	only := &routev3.RouteMatch{
+		PathSpecifier: m.GetPathSpecifier(), CaseSensitive: m.GetCaseSensitive(), Headers: m.GetHeaders(),
+		QueryParameters: m.GetQueryParameters(),
+	}
 	out, c := &Match{}, newCompiler(Options{})
 	err = c.compileMatch(out, only, "")
 	return out, notes, errors.Join(c.routeErr, err)

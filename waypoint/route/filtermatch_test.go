@@ -14,7 +14,8 @@ import (
 )
 
 func TestNameMatcher(t *testing.T) {
-	n, err := CompileNameMatcher(filtertest.ParseJSON(t, &matcherv3.ListStringMatcher{}, `{"patterns": [{"exact": "cookie"}, {"prefix": "x-"}]}`))
+	n, err := CompileNameMatcher(filtertest.ParseJSON(t, &matcherv3.ListStringMatcher{},
+		`{"patterns": [{"exact": "cookie"}, {"prefix": "x-"}]}`))
 	if err != nil || n.IsEmpty() {
 		t.Fatalf("%+v, %v", n, err)
 	}
@@ -30,7 +31,8 @@ func TestNameMatcher(t *testing.T) {
 		`{"safe_regex": {"regex": "("}}`: "patterns[0]: safe_regex: error parsing regexp: missing closing ): `(`",
 		`{}`:                             "patterns[0]: custom: is not supported",
 	} {
-		if _, err := CompileNameMatcher(filtertest.ParseJSON(t, &matcherv3.ListStringMatcher{}, `{"patterns": [`+pattern+`]}`)); fmt.Sprint(err) != want {
+		if _, err := CompileNameMatcher(filtertest.ParseJSON(t, &matcherv3.ListStringMatcher{},
+			`{"patterns": [`+pattern+`]}`)); fmt.Sprint(err) != want {
 			t.Errorf("%s: %v, want %s", pattern, err, want)
 		}
 	}
@@ -44,7 +46,8 @@ func TestCompileFilterMatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	for h, want := range map[*message.Head]bool{
-		newRequest("h", "/A?q", "x-a", "1"): true, newRequest("h", "/b?q", "x-a", "1"): false, newRequest("h", "/a", "x-a", "1"): false, newRequest("h", "/a?q"): false,
+		newRequest("h", "/A?q", "x-a", "1"): true, newRequest("h", "/b?q", "x-a", "1"): false,
+		newRequest("h", "/a", "x-a", "1"): false, newRequest("h", "/a?q"): false,
 	} {
 		if got := m.Matches(h); got != want {
 			t.Errorf("%s %q: %t", h.Path, formatHeaders(h), got)
@@ -54,10 +57,13 @@ func TestCompileFilterMatch(t *testing.T) {
 	for rule, want := range map[string]string{
 		`{}`:                             "invalid RouteMatch.PathSpecifier",
 		`{"safe_regex": {"regex": "("}}`: "safe_regex: error parsing regexp",
-		`{"path_match_policy": ` + extension + `}`:                                                     "path_match_policy: is not supported",
-		`{"prefix": "/", "headers": [{"name": "x-a", "string_match": {"custom": ` + extension + `}}]}`: "headers[0]: string_match: custom: is not supported",
+		`{"path_match_policy": ` + extension +
+			`}`: "path_match_policy: is not supported",
+		`{"prefix": "/", "headers": [{"name": "x-a", "string_match": {"custom": ` + extension +
+			`}}]}`: "headers[0]: string_match: custom: is not supported",
 	} {
-		if _, _, err := CompileFilterMatch(filtertest.ParseJSON(t, &routev3.RouteMatch{}, rule)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := CompileFilterMatch(filtertest.ParseJSON(t, &routev3.RouteMatch{}, rule)); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", rule, err, want)
 		}
 	}
@@ -67,21 +73,25 @@ func TestCompileFilterMatch(t *testing.T) {
 func TestFilterConfigsOfAllScopes(t *testing.T) {
 	cors := func(methods string) string {
 		return `typed_per_filter_config: {other: {"@type": type.googleapis.com/google.protobuf.Duration, value: 1s},
-			cors: {"@type": type.googleapis.com/envoy.extensions.filters.http.cors.v3.CorsPolicy, allow_methods: ` + methods + `}}`
+			cors: {"@type": type.googleapis.com/envoy.extensions.filters.http.cors.v3.CorsPolicy, allow_methods: ` +
+			methods + `}}`
 	}
-	rc := parseYAML(t, `{`+cors("CONFIG")+`, virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, `+cors("ROUTE")+`, route: {cluster: c}}]}]}`)
+	rc := parseYAML(t, `{`+cors("CONFIG")+`, virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, `+
+		cors("ROUTE")+`, route: {cluster: c}}]}]}`)
 	cfg, _, err := Compile(rc, testOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
 	of := func(name string, choice *WeightedCluster) []any {
 		r, x := cfg.VirtualHosts[0].Routes[0], filtertest.New("GET", "/")
-		filtertest.CallbacksOf(x).MatchedRoute, filtertest.CallbacksOf(x).PerRouteConfig = r, r.FilterConfig(name, choice)
+		filtertest.CallbacksOf(x).MatchedRoute, filtertest.CallbacksOf(x).PerRouteConfig = r,
+			r.FilterConfig(name, choice)
 		return FilterConfigs(x, name)
 	}
 	weighted := &WeightedCluster{}
 	weighted.FilterConfigs = map[string]any{"cors": "own"}
-	if got, want := of("cors", weighted), []any{"cors for CONFIG", "cors for ROUTE", "own"}; !reflect.DeepEqual(got, want) {
+	if got, want := of("cors", weighted),
+		[]any{"cors for CONFIG", "cors for ROUTE", "own"}; !reflect.DeepEqual(got, want) {
 		t.Errorf("with a weighted cluster: %q, want %q", got, want)
 	}
 	if got, want := of("cors", nil), []any{"cors for CONFIG", "cors for ROUTE"}; !reflect.DeepEqual(got, want) {

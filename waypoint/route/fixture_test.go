@@ -223,7 +223,8 @@ func simulateRequest(t testing.TB, cfg *Config, b fixtureBlock) string {
 	case route.Redirect != nil:
 		out = append(out, fmt.Sprintf("%d %s", route.Redirect.Status, route.Redirect.Location(&req)))
 	case route.Direct != nil:
-		out = append(out, strings.TrimSpace(fmt.Sprintf("%d %q %s", route.Direct.Status, route.Direct.Body, route.Direct.Location(&req))))
+		out = append(out, strings.TrimSpace(fmt.Sprintf("%d %q %s", route.Direct.Status, route.Direct.Body,
+			route.Direct.Location(&req))))
 	default:
 		if len(route.Forward.Clusters) > 0 {
 			choice = route.Forward.PickCluster(random)

@@ -20,7 +20,8 @@ func TestIndexReturnsFirstMatchingRoute(t *testing.T) {
 	}
 	add("staff", `prefix: /, headers: [{name: x-staff, present_match: true}]`)
 	for i := range 100 {
-		add(fmt.Sprint("tenant-", i), fmt.Sprintf(`prefix: /, headers: [{name: x-tenant, string_match: {exact: t%d}}]`, i))
+		add(fmt.Sprint("tenant-", i),
+			fmt.Sprintf(`prefix: /, headers: [{name: x-tenant, string_match: {exact: t%d}}]`, i))
 	}
 	add("again", `prefix: /, headers: [{name: x-tenant, string_match: {exact: t7}}]`)
 	add("fold", `path: /Fold, case_sensitive: false`)
@@ -97,13 +98,15 @@ func TestIndexNarrowsCandidates(t *testing.T) {
 func TestIndexWithTooManyHeaders(t *testing.T) {
 	var b strings.Builder
 	for i := range 2 * maxIndexedAttributes {
-		fmt.Fprintf(&b, `{name: r%d, match: {prefix: /, headers: [{name: x-%[1]d, string_match: {exact: wanted}}]}, route: {cluster: c}},`, i)
+		fmt.Fprintf(&b,
+			`{name: r%d, match: {prefix: /, headers: [{name: x-%[1]d, string_match: {exact: wanted}}]}, route: {cluster: c}},`, i)
 	}
 	cfg, _, err := compileYAML(t, `{virtual_hosts: [{name: v, domains: ["*"], routes: [`+b.String()+`]}]}`)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f := cfg.VirtualHosts[0].index; f == nil || len(f.attributes) != maxIndexedAttributes || len(f.unindexed) != maxIndexedAttributes {
+	if f := cfg.VirtualHosts[0].index; f == nil || len(f.attributes) != maxIndexedAttributes ||
+		len(f.unindexed) != maxIndexedAttributes {
 		t.Fatalf("finder %+v", f)
 	}
 	for i := range 2 * maxIndexedAttributes {
@@ -153,7 +156,10 @@ func TestIndexMatchesLinearSearch(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			m := Match{Kind: PathKind(random.IntN(int(PathConnect) + 1)), Path: "/" + pick(texts...), IgnoreCase: random.IntN(3) == 0, regex: re}
+			m := Match{
+				Kind: PathKind(random.IntN(int(PathConnect) + 1)), Path: "/" + pick(texts...),
+				IgnoreCase: random.IntN(3) == 0, regex: re,
+			}
 			for range random.IntN(3) {
 				h := newHeaderMatch(pick(names...))
 				h.value, h.Invert, h.TreatMissingAsEmpty = someText(), random.IntN(4) == 0, random.IntN(4) == 0
@@ -177,7 +183,8 @@ func TestIndexMatchesLinearSearch(t *testing.T) {
 			want := cfg.Match(&Request{Head: h})
 			host.index = newRouteIndex(routes)
 			if got := cfg.Match(&Request{Head: h}); got != want {
-				t.Fatalf("%s %s%s %v: by the finder %v, one by one %v", h.Method, h.Authority, h.Path, h.Fields, got, want)
+				t.Fatalf("%s %s%s %v: by the finder %v, one by one %v", h.Method, h.Authority, h.Path,
+					h.Fields, got, want)
 			}
 		}
 	}
@@ -189,7 +196,9 @@ func BenchmarkRoutesByHeader(b *testing.B) {
 		var y strings.Builder
 		y.WriteString("name: tenants\nvirtual_hosts:\n- name: v\n  domains: [\"*\"]\n  routes:\n")
 		for i := range n {
-			fmt.Fprintf(&y, "  - {match: {prefix: /, headers: [{name: x-tenant, string_match: {exact: tenant-%d}}]}, route: {cluster: c}}\n", i)
+			fmt.Fprintf(&y,
+				"  - {match: {prefix: /, headers: [{name: x-tenant, string_match: {exact: tenant-%d}}]}, route: "+
+					"{cluster: c}}\n", i)
 		}
 		cfg, _, err := compileYAML(b, y.String())
 		if err != nil {
@@ -212,7 +221,9 @@ func BenchmarkRoutesByRegex(b *testing.B) {
 		var y strings.Builder
 		y.WriteString("name: versions\nvirtual_hosts:\n- name: v\n  domains: [\"*\"]\n  routes:\n")
 		for i := range n {
-			fmt.Fprintf(&y, "  - {match: {prefix: /, headers: [{name: cookie, string_match: {safe_regex: {regex: \".*user=anna-%d(;.*)?\"}}}]}, route: {cluster: c}}\n", i)
+			fmt.Fprintf(&y,
+				"  - {match: {prefix: /, headers: [{name: cookie, string_match: {safe_regex: {regex: "+
+					"\".*user=anna-%d(;.*)?\"}}}]}, route: {cluster: c}}\n", i)
 		}
 		cfg, _, err := compileYAML(b, y.String())
 		if err != nil {

@@ -16,7 +16,9 @@ func newLargeConfig(t testing.TB) *Config {
 	var b strings.Builder
 	b.WriteString("name: large\nvirtual_hosts:\n")
 	for i := range 20 {
-		fmt.Fprintf(&b, "- {name: v%d, domains: [\"v%d.example\", \"*.v%d.example\", \"v%d.*\"], routes: [{name: r, match: {prefix: /}, route: {cluster: c}}]}\n", i, i, i, i)
+		fmt.Fprintf(&b,
+			"- {name: v%d, domains: [\"v%d.example\", \"*.v%d.example\", \"v%d.*\"], routes: [{name: r, match: "+
+				"{prefix: /}, route: {cluster: c}}]}\n", i, i, i, i)
 	}
 	b.WriteString(`- name: rest
   domains: ["*"]
@@ -46,7 +48,8 @@ func TestMatchDoesNotAllocate(t *testing.T) {
 	cfg := newLargeConfig(t)
 	for _, h := range []*message.Head{
 		newRequest("V7.Example", "/"), newRequest("a.v7.example", "/"), newRequest("v7.other", "/"),
-		newRequest("h", "/v1/x?q", "x-a", "aaa"), newRequest("h", "/FOLD?q=1"), newRequest("h", "/", "cookie", "a=b; sid=x"),
+		newRequest("h", "/v1/x?q", "x-a", "aaa"), newRequest("h", "/FOLD?q=1"),
+		newRequest("h", "/", "cookie", "a=b; sid=x"),
 		newRequest("h", "/hello/x", "x-n", "7"), newRequest("h", "/none", "x-n", "many"),
 	} {
 		if n := testing.AllocsPerRun(100, func() { cfg.Match(&Request{Head: h}) }); n != 0 {
@@ -57,7 +60,8 @@ func TestMatchDoesNotAllocate(t *testing.T) {
 
 // Constant header values cost nothing either.
 func TestConstantHeadersDoNotAllocate(t *testing.T) {
-	r := compileOneRoute(t, `request_headers_to_add: [{header: {key: x-a, value: v}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}],
+	r := compileOneRoute(t,
+		`request_headers_to_add: [{header: {key: x-a, value: v}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}],
 		response_headers_to_remove: [x-b], route: {cluster: c}`)
 	h, rec := newRequest("h", "/"), &telemetry.Record{}
 	r.ApplyRequest(h, nil, rec)
@@ -67,14 +71,18 @@ func TestConstantHeadersDoNotAllocate(t *testing.T) {
 }
 
 func TestHeaderRangeMatch(t *testing.T) {
-	for v, n := range map[string]int64{"0": 0, "-10": -10, "+7": 7, " 5 ": 5, "9223372036854775806": 1<<63 - 2, "-9223372036854775808": -1 << 63} {
+	for v, n := range map[string]int64{
+		"0": 0, "-10": -10, "+7": 7, " 5 ": 5, "9223372036854775806": 1<<63 - 2, "-9223372036854775808": -1 << 63,
+	} {
 		m := HeaderMatch{intRange: &typev3.Int64Range{Start: n, End: n + 1}}
 		if !m.matchesValue(v) {
 			t.Errorf("%q is not %d", v, n)
 		}
 	}
 	m := HeaderMatch{intRange: &typev3.Int64Range{Start: -1 << 63, End: 1<<63 - 1}}
-	for _, v := range []string{"", "-", "+-1", "1.0", "0x1", "9223372036854775808", "-9223372036854775809", "99999999999999999999", "1 2"} {
+	for _, v := range []string{
+		"", "-", "+-1", "1.0", "0x1", "9223372036854775808", "-9223372036854775809", "99999999999999999999", "1 2",
+	} {
 		if m.matchesValue(v) {
 			t.Errorf("%q is a number", v)
 		}
@@ -83,7 +91,8 @@ func TestHeaderRangeMatch(t *testing.T) {
 
 // Who explains a 404 asks which route is for the path, and for which paths the others are.
 func TestFindRouteByPath(t *testing.T) {
-	cfg, _, err := compileYAML(t, `{ignore_path_parameters_in_path_matching: true, virtual_hosts: [{name: v, domains: [h], routes: [
+	cfg, _, err := compileYAML(t,
+		`{ignore_path_parameters_in_path_matching: true, virtual_hosts: [{name: v, domains: [h], routes: [
 		{match: {path: /a, headers: [{name: x-missing}]}, route: {cluster: c}},
 		{match: {path_separated_prefix: /a}, route: {cluster: c}},
 		{match: {prefix: /a}, route: {cluster: c}},
@@ -94,7 +103,8 @@ func TestFindRouteByPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	for h, want := range map[*message.Head]string{
-		newRequest("h", "/a;v=1?q"): "/a", newRequest("h", "/a/b"): "/a/*", newRequest("h", "/ab"): "/a*", newRequest("h", "/bb"): "regex /b+",
+		newRequest("h", "/a;v=1?q"): "/a", newRequest("h", "/a/b"): "/a/*", newRequest("h", "/ab"): "/a*",
+		newRequest("h", "/bb"):              "regex /b+",
 		{Method: "CONNECT", Authority: "h"}: "CONNECT", newRequest("refused", "/"): "*", newRequest("h", "/c"): "",
 	} {
 		got := ""

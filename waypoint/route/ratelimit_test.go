@@ -42,7 +42,8 @@ func formatDescriptors(list []Descriptor) string {
 // limited is an exchange whose route leads to cluster c.
 func newRoutedExchange(t *testing.T, r *Route) *filter.Exchange {
 	t.Helper()
-	x := filtertest.New("GET", "/a?user=j%6fe&empty=&user=second", "x-user: joe", "x-user: jim", "x-cost: 3", "x-free: 0", "x-debt: -1", "x-dear: 1000000001", ":authority: shop")
+	x := filtertest.New("GET", "/a?user=j%6fe&empty=&user=second", "x-user: joe", "x-user: jim", "x-cost: 3",
+		"x-free: 0", "x-debt: -1", "x-dear: 1000000001", ":authority: shop")
 	x.Metadata.SetString("jwt", "sub", "joe")
 	limit, err := structpb.NewStruct(map[string]any{"requests_per_unit": 42, "unit": "HOUR"})
 	if err != nil {
@@ -86,7 +87,8 @@ func TestDescriptors(t *testing.T) {
 		`"remote_address_match":{"descriptor_value":"v","address_matcher":{"ranges":[{"address_prefix":"10.0.0.0","prefix_len":8}],"invert_match":true}}`:                               "",
 		`"remote_address_match":{"descriptor_value":"%REQ(x-no)%","default_value":"d","address_matcher":{"ranges":[{"address_prefix":"11.0.0.0","prefix_len":8}],"invert_match":true}}`: "remote_address_match=d",
 	} {
-		l := filtertest.ParseJSON(t, &routev3.RateLimit{}, `{"actions":[{`+action+`},{"generic_key":{"descriptor_key":"after","descriptor_value":"all"}}]}`)
+		l := filtertest.ParseJSON(t, &routev3.RateLimit{},
+			`{"actions":[{`+action+`},{"generic_key":{"descriptor_key":"after","descriptor_value":"all"}}]}`)
 		limits, notes, err := CompileRateLimits([]*routev3.RateLimit{l}, Options{NodeCluster: "waypoint.shop"})
 		if err != nil || len(notes) > 0 {
 			t.Errorf("%s: %v, notes %q", action, err, notes)
@@ -115,12 +117,14 @@ func TestDescriptorOptions(t *testing.T) {
 		`{` + key + `,"limit":{"dynamic_metadata":{"metadata_key":{"key":"limits","path":[{"key":"of"}]}}}}`:                            "generic_key=a, limit 42 per HOUR",
 		`{` + key + `,"limit":{"dynamic_metadata":{"metadata_key":{"key":"limits","path":[{"key":"no"}]}}},"x_ratelimit_option":"OFF"}`: "generic_key=a",
 	} {
-		limits, _, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, limit)}, Options{})
+		limits, _, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, limit)},
+			Options{})
 		if err != nil {
 			t.Errorf("%s: %v", limit, err)
 			continue
 		}
-		if got := formatDescriptors(limits[0].AppendDescriptor(nil, newRoutedExchange(t, compileOneRoute(t, `route: {cluster: c}`)))); got != want {
+		if got := formatDescriptors(limits[0].AppendDescriptor(nil,
+			newRoutedExchange(t, compileOneRoute(t, `route: {cluster: c}`)))); got != want {
 			t.Errorf("%s:\n got %q\nwant %q", limit, got, want)
 		}
 	}
@@ -130,7 +134,8 @@ func TestDescriptorOptions(t *testing.T) {
 		`{` + key + `,"hits_addend":{"format":"%NO_SUCH%"}}`: "NO_SUCH",
 		`{"actions":[{"extension":{"name":"x","typed_config":{"@type":"type.googleapis.com/google.protobuf.Struct","value":{}}}}]}`: "actions[0]: extension: is not supported",
 	} {
-		_, _, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, limit)}, Options{})
+		_, _, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, limit)},
+			Options{})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", limit, err, want)
 		}
@@ -140,7 +145,8 @@ func TestDescriptorOptions(t *testing.T) {
 // limitOf compiles one limit of a filter.
 func compileOneLimit(t *testing.T, json string) *RateLimit {
 	t.Helper()
-	limits, notes, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, json)}, Options{})
+	limits, notes, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, json)},
+		Options{})
 	if err != nil || len(notes) > 0 {
 		t.Fatalf("%s: %v, notes %q", json, err, notes)
 	}
@@ -182,7 +188,9 @@ func TestDescriptorEdgeCases(t *testing.T) {
 		{ofRoute, to(nil), ""},
 		{ofRoute, func(x *filter.Exchange) { x.Record.Metadata = nil }, ""},
 		{`"dynamic_metadata":{"descriptor_key":"k","metadata_key":{"key":"a","path":[{"key":"b"}]}}`, same, ""},
-		{`"remote_address_match":{"descriptor_value":"%REQ(x-no)%","address_matcher":{"ranges":[{"address_prefix":"10.0.0.0","prefix_len":8}]}}`, same, ""},
+		{
+			`"remote_address_match":{"descriptor_value":"%REQ(x-no)%","address_matcher":{"ranges":[{"address_prefix":"10.0.0.0","prefix_len":8}]}}`, same, "",
+		},
 	} {
 		x := newRoutedExchange(t, compileOneRoute(t, `route: {cluster: c}`))
 		x.Record.Metadata = fakeRouteMetadata("gold")
@@ -196,7 +204,8 @@ func TestDescriptorEdgeCases(t *testing.T) {
 
 // A limit in a request's metadata counts if it has a unit and a number of 32 bits.
 func TestLimitOverrideFromMetadata(t *testing.T) {
-	l := compileOneLimit(t, `{"actions":[{"remote_address":{}}],"limit":{"dynamic_metadata":{"metadata_key":{"key":"limits","path":[{"key":"of"}]}}}}`)
+	l := compileOneLimit(t,
+		`{"actions":[{"remote_address":{}}],"limit":{"dynamic_metadata":{"metadata_key":{"key":"limits","path":[{"key":"of"}]}}}}`)
 	for fields, want := range map[string]string{
 		`"unit":"DAY","requests_per_unit":0`:          ", limit 0 per DAY",
 		`"unit":"DAY","requests_per_unit":4294967295`: ", limit 4294967295 per DAY",
@@ -215,23 +224,32 @@ func TestLimitOverrideFromMetadata(t *testing.T) {
 
 func TestMaxHitsIsAccepted(t *testing.T) {
 	l := compileOneLimit(t, `{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%REQ(x-cost)%%REQ(x-no)%"}}`)
-	if got := l.AppendDescriptor(nil, filtertest.New("GET", "/", "x-cost: 1000000000")); len(got) != 1 || got[0].Hits != 1e9 {
+	if got := l.AppendDescriptor(nil, filtertest.New("GET", "/", "x-cost: 1000000000")); len(got) != 1 ||
+		got[0].Hits != 1e9 {
 		t.Errorf("%+v", got)
 	}
 }
 
 // A count that is always missing would be no limit, so it is an error even for who takes notes.
 func TestUnsupportedHitsOperatorIsAnError(t *testing.T) {
-	l := filtertest.ParseJSON(t, &routev3.RateLimit{}, `{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%COMMON_DURATION(X:Y)%"}}`)
-	if _, _, err := CompileRateLimits([]*routev3.RateLimit{l}, Options{Format: format.Options{Report: func(string) {}}}); !errors.Is(err, errUnsupported) {
+	l := filtertest.ParseJSON(t, &routev3.RateLimit{},
+		`{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%COMMON_DURATION(X:Y)%"}}`)
+	if _, _, err := CompileRateLimits([]*routev3.RateLimit{l},
+		Options{Format: format.Options{Report: func(string) {}}}); !errors.Is(err, errUnsupported) {
 		t.Errorf("error %v", err)
 	}
 }
 
 func TestRateLimitStageAndHeaderMode(t *testing.T) {
-	for option, want := range map[string]LimitHeaderMode{"UNSPECIFIED": LimitHeadersDefault, `"OFF"`: LimitHeadersOff, "DRAFT_VERSION_03": LimitHeadersOn} {
-		l := compileOneRoute(t, `route: {cluster: c, rate_limits: [{actions: [{remote_address: {}}], stage: 10, x_ratelimit_option: `+option+`}]}`).Forward.RateLimits[0]
-		if got := l.AppendDescriptor(nil, filtertest.New("GET", "/")); l.Stage != 10 || len(got) != 1 || got[0].HeaderMode != want {
+	for option, want := range map[string]LimitHeaderMode{
+		"UNSPECIFIED": LimitHeadersDefault, `"OFF"`: LimitHeadersOff, "DRAFT_VERSION_03": LimitHeadersOn,
+	} {
+		l := compileOneRoute(t,
+			`route: {cluster: c, rate_limits: [{actions: [{remote_address: {}}], stage: 10, x_ratelimit_option: `+
+				option+
+				`}]}`).Forward.RateLimits[0]
+		if got := l.AppendDescriptor(nil, filtertest.New("GET", "/")); l.Stage != 10 || len(got) != 1 ||
+			got[0].HeaderMode != want {
 			t.Errorf("%s: stage %d, %+v", option, l.Stage, got)
 		}
 	}
@@ -263,7 +281,8 @@ func TestRouteAndVirtualHostRateLimits(t *testing.T) {
 		t.Errorf("stage %d", s)
 	}
 	_, notes, err = compileYAML(t, strings.Replace(text, "stage: 1", "hits_addend: {number: 5}", 1))
-	if err != nil || len(notes) != 1 || !strings.HasPrefix(notes[0], "virtual_hosts[0].routes[0].route.rate_limits[0].hits_addend") {
+	if err != nil || len(notes) != 1 ||
+		!strings.HasPrefix(notes[0], "virtual_hosts[0].routes[0].route.rate_limits[0].hits_addend") {
 		t.Errorf("hits at a route: %v, notes %q", err, notes)
 	}
 }
@@ -272,7 +291,8 @@ func TestRouteAndVirtualHostRateLimits(t *testing.T) {
 func TestUnsupportedRateLimitFailsClosed(t *testing.T) {
 	const extension = `rate_limits: [{actions: [{extension: {name: x, typed_config: {"@type": type.googleapis.com/google.protobuf.Struct, value: {}}}}]}]`
 	cfg, _, err := compileYAML(t, `{name: rc, virtual_hosts: [
-		{name: v, domains: ["a"], routes: [{match: {path: /a}, route: {cluster: c, `+extension+`}}, {match: {prefix: /}, route: {cluster: c}}]},
+		{name: v, domains: ["a"], routes: [{match: {path: /a}, route: {cluster: c, `+extension+
+		`}}, {match: {prefix: /}, route: {cluster: c}}]},
 		{name: w, domains: ["b"], `+extension+`, routes: [{match: {prefix: /}, route: {cluster: c}}]}]}`)
 	if err != nil {
 		t.Fatal(err)
@@ -288,22 +308,27 @@ func TestUnsupportedRateLimitFailsClosed(t *testing.T) {
 }
 
 func TestCompileHeadersForLocalReply(t *testing.T) {
-	r := filtertest.ParseJSON(t, &routev3.Route{}, `{"response_headers_to_add":[{"header":{"key":"X-A","value":"%REQ(:method)%"}},
+	r := filtertest.ParseJSON(t, &routev3.Route{},
+		`{"response_headers_to_add":[{"header":{"key":"X-A","value":"%REQ(:method)%"}},
 		{"header":{"key":"x-b","value":"1"},"append":false},{"header":{"key":"content-length","value":"9"}}]}`)
-	ops, notes, err := CompileHeaders("response_headers", r.GetResponseHeadersToAdd(), Options{Format: format.Options{}})
+	ops, notes, err := CompileHeaders("response_headers", r.GetResponseHeadersToAdd(),
+		Options{Format: format.Options{}})
 	if err != nil || len(notes) != 1 || !strings.Contains(notes[0], "response_headers_to_add[2]") {
 		t.Fatalf("%v, notes %q", err, notes)
 	}
-	if got, want := ops.HeaderPairs(filtertest.New("PUT", "/").Record), []string{"x-b", "1", "x-a", "PUT"}; !reflect.DeepEqual(got, want) {
+	if got, want := ops.HeaderPairs(filtertest.New("PUT", "/").Record),
+		[]string{"x-b", "1", "x-a", "PUT"}; !reflect.DeepEqual(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
 // An operator without a value leaves no "-" in a header that a filter adds.
 func TestMissingOperatorValueIsOmitted(t *testing.T) {
-	r := filtertest.ParseJSON(t, &routev3.Route{}, `{"response_headers_to_add":[{"header":{"key":"x-a","value":"a%REQ(x-no)%"}}]}`)
+	r := filtertest.ParseJSON(t, &routev3.Route{},
+		`{"response_headers_to_add":[{"header":{"key":"x-a","value":"a%REQ(x-no)%"}}]}`)
 	ops, _, err := CompileHeaders("response_headers", r.GetResponseHeadersToAdd(), Options{})
-	if got := ops.HeaderPairs(filtertest.New("GET", "/").Record); err != nil || !reflect.DeepEqual(got, []string{"x-a", "a"}) {
+	if got := ops.HeaderPairs(filtertest.New("GET", "/").Record); err != nil ||
+		!reflect.DeepEqual(got, []string{"x-a", "a"}) {
 		t.Errorf("%q, %v", got, err)
 	}
 }

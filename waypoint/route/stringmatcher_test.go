@@ -8,7 +8,10 @@ import (
 
 // What is known of the values that match an expression is so, and changes no result.
 func TestRegexLiteralsPreserveResults(t *testing.T) {
-	fragments := []string{"a", "b", "ab", ".*", ".+", ".", "(a|b)", "(ab)", "(.*)", "a?", "(?i:a)", "[ab]", "(?:a.*b)", "^", "$", `\b`, "é", "(?s:.*)", "|", "()", "a*", `\n`}
+	fragments := []string{
+		"a", "b", "ab", ".*", ".+", ".", "(a|b)", "(ab)", "(.*)", "a?", "(?i:a)", "[ab]", "(?:a.*b)", "^", "$", `\b`,
+		"é", "(?s:.*)", "|", "()", "a*", `\n`,
+	}
 	texts := []string{"a", "b", "a", "b", "A", "\n", "é", "\xff", "ab", "-"}
 	r := rand.New(rand.NewPCG(1, 2))
 	randomString := func(from []string, n int) string {

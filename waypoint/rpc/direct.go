@@ -43,9 +43,11 @@ func parseTarget(uri string) (authority string, to cluster.DirectTarget, ok bool
 		host, port = strings.TrimSuffix(strings.TrimPrefix(authority, "["), "]"), "443" // gRPC's default
 	}
 	_, err = netip.ParseAddr(host)
-	isName := host != "" && host != "unix" && strings.Trim(strings.ToLower(host), "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
+	isName := host != "" && host != "unix" &&
+		strings.Trim(strings.ToLower(host), "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
 	n, badPort := strconv.ParseUint(port, 10, 16)
-	return authority, cluster.DirectTarget{Host: host, Port: uint16(n)}, (err == nil || isName) && badPort == nil && n > 0
+	return authority, cluster.DirectTarget{Host: host, Port: uint16(n)},
+		(err == nil || isName) && badPort == nil && n > 0
 }
 
 // cluster returns where the service's calls go.

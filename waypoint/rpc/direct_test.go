@@ -16,7 +16,8 @@ import (
 func compileGoogleGRPC(t *testing.T, uri, more string) (*Service, error) {
 	t.Helper()
 	g := &corev3.GrpcService{}
-	if err := protojson.Unmarshal(fmt.Appendf(nil, `{"google_grpc": {"target_uri": %q %s}}`, uri, more), g); err != nil {
+	if err := protojson.Unmarshal(fmt.Appendf(nil, `{"google_grpc": {"target_uri": %q %s}}`, uri, more),
+		g); err != nil {
 		t.Fatal(err)
 	}
 	return NewService(g)
@@ -58,9 +59,11 @@ func TestGoogleGRPCTargetURIs(t *testing.T) {
 func TestCredentialsAreRejected(t *testing.T) {
 	for _, more := range []string{
 		`"channel_credentials": {"ssl_credentials": {}}`, `"channel_credentials_plugin": [{}]`,
-		`"call_credentials": [{"access_token": "a"}]`, `"call_credentials_plugin": [{}]`, `"credentials_factory_name": "a"`,
+		`"call_credentials": [{"access_token": "a"}]`, `"call_credentials_plugin": [{}]`,
+		`"credentials_factory_name": "a"`,
 	} {
-		if _, err := compileGoogleGRPC(t, "opa:1", ","+more); err == nil || !strings.Contains(err.Error(), "credentials: not supported") {
+		if _, err := compileGoogleGRPC(t, "opa:1", ","+more); err == nil ||
+			!strings.Contains(err.Error(), "credentials: not supported") {
 			t.Errorf("%s: %v", more, err)
 		}
 	}
@@ -76,7 +79,8 @@ func TestDirectCallNeedsNoCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	response := &wrapperspb.StringValue{}
-	if err := s.WithMetadata(nil).Call(t.Context(), m, "/a.B/C", wrapperspb.String("q"), response, nil); err != nil || response.GetValue() != "a" {
+	if err := s.WithMetadata(nil).Call(t.Context(), m, "/a.B/C", wrapperspb.String("q"), response, nil); err != nil ||
+		response.GetValue() != "a" {
 		t.Errorf("%v, %v", response, err)
 	}
 	if m.Get(s.Cluster) != nil {

@@ -76,7 +76,9 @@ func NewHTTPService(c *corev3.HttpService) (*HTTPService, error) {
 
 // Do sends a request with all of its body to the cluster, and returns the answer with all of its. It returns when there is an answer or ctx
 // ends; an answer that is cut off, or too long, is an error, beside which its head is returned. It may be called from any goroutine.
-func Do(ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte) (resp *message.Head, respBody []byte, err error) {
+func Do(
+	ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte,
+) (resp *message.Head, respBody []byte, err error) {
 	return DoLimited(ctx, clusters, name, req, body, BodyLimit{Bytes: maxHTTPBodySize})
 }
 

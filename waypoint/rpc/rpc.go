@@ -92,7 +92,9 @@ func (e *StatusError) Error() string { return fmt.Sprintf("gRPC status %d: %s", 
 // Call calls a method, such as "/package.Service/Method", and fills out. It returns when there is an answer or ctx ends. Errors are
 // *StatusError, and whatever kept the answer from coming. It may be called from any goroutine. trace adds to the call's head the trace that
 // it is a part of; nil: none.
-func (s *Service) Call(ctx context.Context, clusters *cluster.Manager, method string, in, out proto.Message, trace func(*message.Head)) error {
+func (s *Service) Call(
+	ctx context.Context, clusters *cluster.Manager, method string, in, out proto.Message, trace func(*message.Head),
+) error {
 	return retryIfUnprocessed(ctx, func() error {
 		call, err := s.Open(ctx, clusters, method, in, trace)
 		if err != nil {
@@ -163,7 +165,8 @@ type leasedStream struct {
 
 // connect chooses an endpoint and has a stream to it.
 func leaseStream(ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head) (*leasedStream, error) {
-	lease, err := c.Lease(ctx, &cluster.PickContext{DynamicHost: req.Authority}, v, c.BindRequest(req, netip.AddrPort{}, netip.AddrPort{}))
+	lease, err := c.Lease(ctx, &cluster.PickContext{DynamicHost: req.Authority}, v,
+		c.BindRequest(req, netip.AddrPort{}, netip.AddrPort{}))
 	if err != nil {
 		return nil, err
 	}

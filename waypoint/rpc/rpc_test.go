@@ -75,12 +75,17 @@ func (s *fakeService) serveConn(c net.Conn) {
 			if !frame.StreamEnded() || s.refusedStreams.Load() >= 0 {
 				continue
 			}
-			err = f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true, BlockFragment: head(":status", "200", "content-type", "application/grpc")})
+			err = f.WriteHeaders(http2.HeadersFrameParam{
+				StreamID: id, EndHeaders: true,
+				BlockFragment: head(":status", "200", "content-type", "application/grpc"),
+			})
 			if err == nil {
 				err = f.WriteData(id, false, []byte{0, 0, 0, 0, 3, 10, 1, 'a'})
 			}
 			if err == nil {
-				err = f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true, EndStream: true, BlockFragment: head("grpc-status", "0")})
+				err = f.WriteHeaders(http2.HeadersFrameParam{
+					StreamID: id, EndHeaders: true, EndStream: true, BlockFragment: head("grpc-status", "0"),
+				})
 			}
 		}
 		if err != nil {
@@ -93,13 +98,17 @@ func newClusterManager(t *testing.T, address string, o cluster.Options, more ...
 	t.Helper()
 	var endpoints []*compiled.Endpoint
 	for _, a := range append(more, address) {
-		endpoints = append(endpoints, &compiled.Endpoint{Key: a, DisplayName: a, Address: netip.MustParseAddrPort(a), Weight: 1, Hops: []compiled.Hop{{Dial: a}}})
+		endpoints = append(endpoints, &compiled.Endpoint{
+			Key: a, DisplayName: a, Address: netip.MustParseAddrPort(a), Weight: 1, Hops: []compiled.Hop{{Dial: a}},
+		})
 	}
 	m := cluster.NewManager(o)
 	t.Cleanup(m.Close)
 	const many = 1 << 30
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"service": {
-		Name: "service", Protocol: compiled.UpstreamHTTP2, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
+		Name: "service", Protocol: compiled.UpstreamHTTP2, CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many,
+		},
 		Endpoints: endpoints,
 	}}})
 	return m
@@ -107,7 +116,8 @@ func newClusterManager(t *testing.T, address string, o cluster.Options, more ...
 
 func callService(ctx context.Context, m *cluster.Manager) (string, error) {
 	response := &wrapperspb.StringValue{}
-	err := (&Service{Cluster: "service", Authority: "service"}).Call(ctx, m, "/a.B/C", wrapperspb.String("q"), response, nil)
+	err := (&Service{Cluster: "service", Authority: "service"}).Call(ctx, m, "/a.B/C",
+		wrapperspb.String("q"), response, nil)
 	return response.GetValue(), err
 }
 
@@ -211,7 +221,8 @@ func (w *resetCountingStream) Reset(code message.ResetCode) {
 // The time of a call may end while it is given back. Its stream, which may be HTTP/1.1's, belongs to the next call then.
 func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
 	m := newClusterManager(t, new(fakeService).serve(t), cluster.Options{})
-	l, err := leaseStream(t.Context(), m.Get("service"), message.HTTP2, &message.Head{Method: "POST", Path: "/a.B/C", Authority: "service"})
+	l, err := leaseStream(t.Context(), m.Get("service"), message.HTTP2,
+		&message.Head{Method: "POST", Path: "/a.B/C", Authority: "service"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -227,7 +238,8 @@ func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
 // Only a name takes the place of metadata, and no value that is spelled as one.
 func TestWithMetadataReplacesByName(t *testing.T) {
 	s := &Service{Metadata: []string{"tenant", "a", "token", "b"}}
-	if got := s.WithMetadata([]string{"key", "token", "tenant", "c"}).Metadata; !slices.Equal(got, []string{"token", "b", "key", "token", "tenant", "c"}) {
+	if got := s.WithMetadata([]string{"key", "token", "tenant", "c"}).Metadata; !slices.Equal(got,
+		[]string{"token", "b", "key", "token", "tenant", "c"}) {
 		t.Errorf("%q", got)
 	}
 }

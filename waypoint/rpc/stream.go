@@ -31,7 +31,9 @@ type Stream struct {
 
 // Open calls a method, such as "/package.Service/Method", with a first message, or with nil for none. It returns when that has been sent; the service's head comes with the first
 // message that is received. When ctx ends the call does. trace is that of [Service.Call].
-func (s *Service) Open(ctx context.Context, clusters *cluster.Manager, method string, first proto.Message, trace func(*message.Head)) (*Stream, error) {
+func (s *Service) Open(
+	ctx context.Context, clusters *cluster.Manager, method string, first proto.Message, trace func(*message.Head),
+) (*Stream, error) {
 	c, err := s.resolveCluster(clusters)
 	if err != nil {
 		return nil, err

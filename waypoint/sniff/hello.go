@@ -96,7 +96,8 @@ func (h *helloParser) parse(b []byte) (hello Hello, done bool) {
 		if len(h.message) >= messageHeaderLen {
 			length := messageHeaderLen + int(binary.BigEndian.Uint32(h.message)&0xffffff)
 			switch {
-			case h.message[0] != typeClientHello, length > maxHelloSize, len(h.message) > length, len(h.message) == length && h.recordRemaining > 0:
+			case h.message[0] != typeClientHello, length > maxHelloSize, len(h.message) > length,
+				len(h.message) == length && h.recordRemaining > 0:
 				return bad, true // nothing may stand behind the hello in its record
 			case len(h.message) == length && h.offset <= maxHelloSize:
 				name, ok := parseServerName(h.message[messageHeaderLen:])
@@ -121,7 +122,8 @@ func parseServerName(message []byte) (name string, ok bool) {
 	session := b.takeVector(1)
 	ciphers := b.takeVector(2)
 	compressions := b.takeVector(1)
-	if b == nil || version[0] != 3 || version[1] < 1 || version[1] > 4 || len(session) > 32 || len(ciphers) == 0 || len(ciphers)%2 != 0 || len(compressions) == 0 {
+	if b == nil || version[0] != 3 || version[1] < 1 || version[1] > 4 || len(session) > 32 || len(ciphers) == 0 ||
+		len(ciphers)%2 != 0 || len(compressions) == 0 {
 		return "", false
 	}
 	if len(b) == 0 {
@@ -158,7 +160,8 @@ func parseSNIExtension(b tlsCursor) (string, bool) {
 	list := b.takeVector(2)
 	kind := list.take(1)
 	name := list.takeVector(2)
-	if b == nil || list == nil || len(b)+len(list) > 0 || kind[0] != 0 || len(name) == 0 || len(name) > 255 || slices.Contains(name, 0) {
+	if b == nil || list == nil || len(b)+len(list) > 0 || kind[0] != 0 || len(name) == 0 || len(name) > 255 ||
+		slices.Contains(name, 0) {
 		return "", false
 	}
 	return LowerServerName(string(name)), true

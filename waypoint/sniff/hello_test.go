@@ -27,7 +27,10 @@ func newValidHello(extensions ...[]byte) helloBuilder {
 	for _, e := range extensions {
 		all = append(all, e...)
 	}
-	return helloBuilder{version: tls.VersionTLS12, ciphers: []byte{0x13, 1, 0xc0, 0x2f}, compressions: []byte{0}, extensions: all, recordVersion: tls.VersionTLS10}
+	return helloBuilder{
+		version: tls.VersionTLS12, ciphers: []byte{0x13, 1, 0xc0, 0x2f}, compressions: []byte{0}, extensions: all,
+		recordVersion: tls.VersionTLS10,
+	}
 }
 
 func withLengthPrefix(size int, b []byte) []byte {
@@ -50,7 +53,8 @@ func sniExtension(names ...string) []byte {
 func (h *helloBuilder) message() []byte {
 	b := binary.BigEndian.AppendUint16(nil, h.version)
 	b = append(b, make([]byte, 32)...)
-	b = append(append(append(b, withLengthPrefix(1, h.session)...), withLengthPrefix(2, h.ciphers)...), withLengthPrefix(1, h.compressions)...)
+	b = append(append(append(b, withLengthPrefix(1, h.session)...), withLengthPrefix(2, h.ciphers)...),
+		withLengthPrefix(1, h.compressions)...)
 	if h.extensions != nil {
 		b = append(b, withLengthPrefix(2, h.extensions)...)
 	}
@@ -67,7 +71,8 @@ func encodeRecords(message []byte, size int, version uint16) (out []byte) {
 	}
 	for len(message) > 0 {
 		n := min(size, len(message))
-		out = append(append(append(out, recordTypeHandshake), byte(version>>8), byte(version)), withLengthPrefix(2, message[:n])...)
+		out = append(append(append(out, recordTypeHandshake), byte(version>>8), byte(version)),
+			withLengthPrefix(2, message[:n])...)
 		message = message[n:]
 	}
 	return out
@@ -104,23 +109,58 @@ func TestHelloMatchesEnvoy(t *testing.T) {
 		{"no extensions", as(func(h *helloBuilder) { h.extensions = nil }), Hello{TLS, ""}},
 		{"a record for each byte", as(func(h *helloBuilder) { h.recordSize = 1 }), Hello{TLS, "app.example"}},
 		{"an empty record", append(empty, app.bytes()...), Hello{TLS, "app.example"}},
-		{"records of another version", as(func(h *helloBuilder) { h.recordVersion = 0x0300 }), Hello{TLS, "app.example"}},
+		{
+			"records of another version", as(func(h *helloBuilder) { h.recordVersion = 0x0300 }),
+			Hello{TLS, "app.example"},
+		},
 		{"early data behind it", append(app.bytes(), 23, 3, 3, 0, 1, 0), Hello{TLS, "app.example"}},
-		{"Encrypted Client Hello: the outer name", newValidHello(sniExtension("outer.example"), encodeExtension(0xfe0d, make([]byte, 200))).bytes(), Hello{TLS, "outer.example"}},
-		{"a post-quantum key share", newValidHello(encodeExtension(51, make([]byte, 1260)), sniExtension("app.example"), padding(400)).bytes(), Hello{TLS, "app.example"}},
-		{"16 KiB", newValidHello(sniExtension("app.example"), padding(maxHelloSize-len(newValidHello(sniExtension("app.example"), padding(0)).bytes()))).bytes(), Hello{TLS, "app.example"}},
-		{"a byte more", newValidHello(sniExtension("app.example"), padding(maxHelloSize+1-len(newValidHello(sniExtension("app.example"), padding(0)).bytes()))).bytes(), Hello{Kind: Unreadable}},
-		{"17 KiB in small records", edit(func(h *helloBuilder) { h.recordSize = 100 }, sniExtension("app.example"), padding(17000)), Hello{Kind: Unreadable}},
-		{"15 KiB, with headers longer than 16", edit(func(h *helloBuilder) { h.recordSize = 10 }, sniExtension("app.example"), padding(14000)), Hello{Kind: Unreadable}},
+		{
+			"Encrypted Client Hello: the outer name", newValidHello(sniExtension("outer.example"),
+				encodeExtension(0xfe0d, make([]byte, 200))).bytes(), Hello{TLS, "outer.example"},
+		},
+		{
+			"a post-quantum key share", newValidHello(encodeExtension(51, make([]byte, 1260)),
+				sniExtension("app.example"), padding(400)).bytes(), Hello{TLS, "app.example"},
+		},
+		{
+			"16 KiB", newValidHello(sniExtension("app.example"),
+				padding(maxHelloSize-len(newValidHello(sniExtension("app.example"), padding(0)).bytes()))).bytes(),
+			Hello{TLS, "app.example"},
+		},
+		{
+			"a byte more", newValidHello(sniExtension("app.example"),
+				padding(maxHelloSize+1-len(newValidHello(sniExtension("app.example"), padding(0)).bytes()))).bytes(),
+			Hello{Kind: Unreadable},
+		},
+		{
+			"17 KiB in small records", edit(func(h *helloBuilder) { h.recordSize = 100 }, sniExtension("app.example"),
+				padding(17000)), Hello{Kind: Unreadable},
+		},
+		{
+			"15 KiB, with headers longer than 16", edit(func(h *helloBuilder) { h.recordSize = 10 },
+				sniExtension("app.example"), padding(14000)), Hello{Kind: Unreadable},
+		},
 		{"two names", newValidHello(sniExtension("app.example", "b.example")).bytes(), Hello{Kind: Unreadable}},
-		{"an extension with a name twice", newValidHello(sniExtension("app.example"), sniExtension("b.example")).bytes(), Hello{Kind: Unreadable}},
-		{"another extension twice", newValidHello(sniExtension("app.example"), encodeExtension(999, nil), encodeExtension(999, nil)).bytes(), Hello{Kind: Unreadable}},
+		{
+			"an extension with a name twice",
+			newValidHello(sniExtension("app.example"), sniExtension("b.example")).bytes(), Hello{Kind: Unreadable},
+		},
+		{
+			"another extension twice", newValidHello(sniExtension("app.example"), encodeExtension(999, nil),
+				encodeExtension(999, nil)).bytes(), Hello{Kind: Unreadable},
+		},
 		{"an empty name", newValidHello(sniExtension("")).bytes(), Hello{Kind: Unreadable}},
 		{"an empty list", newValidHello(sniExtension()).bytes(), Hello{Kind: Unreadable}},
 		{"no list", newValidHello(encodeExtension(0, nil)).bytes(), Hello{Kind: Unreadable}},
-		{"a name that is no host's", newValidHello(encodeExtension(0, append([]byte{0, 4, 1}, withLengthPrefix(2, []byte("a"))...))).bytes(), Hello{Kind: Unreadable}},
+		{
+			"a name that is no host's", newValidHello(encodeExtension(0,
+				append([]byte{0, 4, 1}, withLengthPrefix(2, []byte("a"))...))).bytes(), Hello{Kind: Unreadable},
+		},
 		{"a NUL", newValidHello(sniExtension("app.example\x00.b")).bytes(), Hello{Kind: Unreadable}},
-		{"255 bytes", newValidHello(sniExtension(strings.Repeat("a", 255))).bytes(), Hello{TLS, strings.Repeat("a", 255)}},
+		{
+			"255 bytes", newValidHello(sniExtension(strings.Repeat("a", 255))).bytes(),
+			Hello{TLS, strings.Repeat("a", 255)},
+		},
 		{"256 bytes", newValidHello(sniExtension(strings.Repeat("a", 256))).bytes(), Hello{Kind: Unreadable}},
 		{"SSL 3.0", as(func(h *helloBuilder) { h.version = 0x0300 }), Hello{Kind: Unreadable}},
 		{"TLS 1.4", as(func(h *helloBuilder) { h.version = 0x0305 }), Hello{Kind: Unreadable}},
@@ -128,12 +168,27 @@ func TestHelloMatchesEnvoy(t *testing.T) {
 		{"half a cipher", as(func(h *helloBuilder) { h.ciphers = []byte{1, 2, 3} }), Hello{Kind: Unreadable}},
 		{"no compressions", as(func(h *helloBuilder) { h.compressions = nil }), Hello{Kind: Unreadable}},
 		{"a long session id", as(func(h *helloBuilder) { h.session = make([]byte, 33) }), Hello{Kind: Unreadable}},
-		{"bytes behind the extensions", as(func(h *helloBuilder) { h.trailingBytes = []byte{0} }), Hello{Kind: Unreadable}},
-		{"extensions that are cut off", as(func(h *helloBuilder) { h.extensions = h.extensions[:9] }), Hello{Kind: Unreadable}},
-		{"another message in its record", encodeRecords(append(app.message(), 0, 0, 0, 0), 0, 0x0301), Hello{Kind: Unreadable}},
-		{"another message before it", encodeRecords(append([]byte{0, 0, 0, 0}, app.message()...), 0, 0x0301), Hello{Kind: Unreadable}},
+		{
+			"bytes behind the extensions", as(func(h *helloBuilder) { h.trailingBytes = []byte{0} }),
+			Hello{Kind: Unreadable},
+		},
+		{
+			"extensions that are cut off", as(func(h *helloBuilder) { h.extensions = h.extensions[:9] }),
+			Hello{Kind: Unreadable},
+		},
+		{
+			"another message in its record", encodeRecords(append(app.message(), 0, 0, 0, 0), 0, 0x0301),
+			Hello{Kind: Unreadable},
+		},
+		{
+			"another message before it", encodeRecords(append([]byte{0, 0, 0, 0}, app.message()...), 0, 0x0301),
+			Hello{Kind: Unreadable},
+		},
 		{"a warning before it, which servers skip", append(warning, app.bytes()...), Hello{Kind: Unreadable}},
-		{"a record of version 4, which Go's server takes", as(func(h *helloBuilder) { h.recordVersion = 0x0401 }), Hello{Kind: Unreadable}},
+		{
+			"a record of version 4, which Go's server takes", as(func(h *helloBuilder) { h.recordVersion = 0x0401 }),
+			Hello{Kind: Unreadable},
+		},
 		{"half a hello", app.bytes()[:70], Hello{Kind: Unreadable}},
 		{"one byte", []byte{recordTypeHandshake}, Hello{Kind: Unreadable}},
 		{"HTTP", []byte("GET / HTTP/1.1\r\n\r\n"), Hello{}},
@@ -166,12 +221,15 @@ func (r *recordingConn) Close() error                     { return nil }
 // goHello is what Go's own client says, with a post-quantum key share.
 func goClientHello(name string) []byte {
 	r := &recordingConn{}
-	_ = tls.Client(r, &tls.Config{ServerName: name, NextProtos: []string{"h2", "http/1.1"}, MinVersion: tls.VersionTLS12}).Handshake() // ends for want of an answer
+	_ = tls.Client(r, &tls.Config{
+		ServerName: name, NextProtos: []string{"h2", "http/1.1"}, MinVersion: tls.VersionTLS12,
+	}).Handshake() // ends for want of an answer
 	return r.written.Bytes()
 }
 
 func TestHelloParsesGoClient(t *testing.T) {
-	if got, _, err := inspectHello(goClientHello("Shop.Example"), 100); got != (Hello{TLS, "shop.example"}) || err != nil {
+	if got, _, err := inspectHello(goClientHello("Shop.Example"), 100); got != (Hello{TLS, "shop.example"}) ||
+		err != nil {
 		t.Errorf("%+v %v", got, err)
 	}
 }
@@ -206,12 +264,14 @@ func FuzzHello(f *testing.F) {
 			return
 		}
 		understood := errors.New("understood")
-		err = tls.Server(&replayConn{r: bytes.NewReader(in)}, &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: func(i *tls.ClientHelloInfo) (*tls.Config, error) {
-			if name := LowerServerName(i.ServerName); whole.Kind != TLS || whole.ServerName != name {
-				t.Errorf("Go's server is asked for %q, we saw %+v", name, whole)
-			}
-			return nil, understood
-		}}).Handshake()
+		err = tls.Server(&replayConn{r: bytes.NewReader(in)},
+			&tls.Config{MinVersion: tls.VersionTLS12,
+				GetConfigForClient: func(i *tls.ClientHelloInfo) (*tls.Config, error) {
+					if name := LowerServerName(i.ServerName); whole.Kind != TLS || whole.ServerName != name {
+						t.Errorf("Go's server is asked for %q, we saw %+v", name, whole)
+					}
+					return nil, understood
+				}}).Handshake()
 		if err == nil {
 			t.Error("a handshake without a client")
 		}

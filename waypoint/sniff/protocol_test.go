@@ -33,19 +33,23 @@ func TestProtocolMatchesEnvoy(t *testing.T) {
 	long := func(version string) string { return "GET /" + strings.Repeat("a", 60_000) + " " + version + "\r\n" }
 	for protocol, lines := range map[compiled.SniffedProtocol][]string{
 		compiled.HTTP11: {
-			"GET / HTTP/1.1\r\n", "GET / HTTP/1.1\n", "GET / HTTP/1.1 \r\n", "GET  / HTTP/1.1\r\n", "GET http://a/b HTTP/1.1\r\n", "CONNECT a:80 HTTP/1.1\r\n", "FOO / HTTP/1.1\r\n",
+			"GET / HTTP/1.1\r\n", "GET / HTTP/1.1\n", "GET / HTTP/1.1 \r\n", "GET  / HTTP/1.1\r\n",
+			"GET http://a/b HTTP/1.1\r\n", "CONNECT a:80 HTTP/1.1\r\n", "FOO / HTTP/1.1\r\n",
 			"PRI * HTTP/1.1\r\n", long("HTTP/1.1"),
 			// To Envoy these are no HTTP; a server may think otherwise.
-			"GET /a b HTTP/1.1\r\n", "GET / HTTP/1.10\r\n", "GET / HTTP/11\r\n", "GET / HTTP/1.1;\r\n", "GET / http/1.1\r\n", "\r\nGET / HTTP/1.1\r\n",
+			"GET /a b HTTP/1.1\r\n", "GET / HTTP/1.10\r\n", "GET / HTTP/11\r\n", "GET / HTTP/1.1;\r\n",
+			"GET / http/1.1\r\n", "\r\nGET / HTTP/1.1\r\n",
 		},
 		compiled.HTTP10: {
-			"GET / HTTP/1.0\r\n", "GET / HTTP/1.0\n", "GET http://a/b HTTP/1.0\r\n", "OPTIONS * HTTP/1.0\r\n", "FOO / HTTP/1.0\r\n", "GET / HTTP/0.9\r\n", "GET / HTTP/1.2\r\n", "GET / HTTP/2.0\r\n",
+			"GET / HTTP/1.0\r\n", "GET / HTTP/1.0\n", "GET http://a/b HTTP/1.0\r\n", "OPTIONS * HTTP/1.0\r\n",
+			"FOO / HTTP/1.0\r\n", "GET / HTTP/0.9\r\n", "GET / HTTP/1.2\r\n", "GET / HTTP/2.0\r\n",
 			"GET /\r\n", "GET / \r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\rx", long("HTTP/1.0"),
 			"\r\nGET / HTTP/1.0\r\n", // no HTTP to Envoy, which comes to the same
 		},
 		compiled.H2C: {HTTP2Preface},
 		compiled.UnknownProtocol: {
-			"hello\r\n", "SELECT 1\r\n", "EHLO a\r\n", "?!bytes", "GET\r\n", "GET \r\n", "GET / HT", "\x16\x03\x01", " GET / HTTP/1.1\r\n", "A/B / HTTP/1.1\r\n",
+			"hello\r\n", "SELECT 1\r\n", "EHLO a\r\n", "?!bytes", "GET\r\n", "GET \r\n", "GET / HT", "\x16\x03\x01",
+			" GET / HTTP/1.1\r\n", "A/B / HTTP/1.1\r\n",
 			"get / HTTP/1.1\r\n", // HTTP to Envoy, which waits for the end of the line
 		},
 	} {
@@ -57,7 +61,8 @@ func TestProtocolMatchesEnvoy(t *testing.T) {
 			}
 		}
 	}
-	if _, _, err := detectProtocol("GET /"+strings.Repeat("a", 70_000)+" HTTP/1.1\r\n", 1000); !errors.Is(err, errFirstLineTooLong) {
+	if _, _, err := detectProtocol("GET /"+strings.Repeat("a", 70_000)+" HTTP/1.1\r\n",
+		1000); !errors.Is(err, errFirstLineTooLong) {
 		t.Errorf("a line of 70 KB: %v", err)
 	}
 }
@@ -66,8 +71,10 @@ func TestProtocolMatchesEnvoy(t *testing.T) {
 // take for a request of HTTP/1.1 never gets the TCP chain, whose policies know no method or path.
 func FuzzProtocol(f *testing.F) {
 	for _, s := range []string{
-		"GET / HTTP/1.1\r\nHost: a\r\n\r\n", HTTP2Preface, "\r\n" + HTTP2Preface, "\r\nGET / HTTP/1.0\r\n\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\rx",
-		"CONNECT a:80 HTTP/1.1\r\nHost: a\r\n\r\n", "GET /\r\n", "get / HTTP/1.1\r\n\r\n", "\x16\x03\x01\x02\x00\x01", "SELECT 1\n", "A", "\n", "VERSION-CONTROL / HTTP/1.1\r\n\r\n",
+		"GET / HTTP/1.1\r\nHost: a\r\n\r\n", HTTP2Preface, "\r\n" + HTTP2Preface, "\r\nGET / HTTP/1.0\r\n\r\n",
+		"PRI * HTTP/2.0\r\n\r\nSM\r\n\rx",
+		"CONNECT a:80 HTTP/1.1\r\nHost: a\r\n\r\n", "GET /\r\n", "get / HTTP/1.1\r\n\r\n", "\x16\x03\x01\x02\x00\x01",
+		"SELECT 1\n", "A", "\n", "VERSION-CONTROL / HTTP/1.1\r\n\r\n",
 	} {
 		f.Add([]byte(s))
 	}
@@ -84,8 +91,10 @@ func FuzzProtocol(f *testing.F) {
 				t.Errorf("at once it is protocol %v, in pieces of %d %v", whole, readSize, p)
 			}
 		}
-		if r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(bytes.NewReader(in), maxFirstLine))); err == nil && isMethod(r.Method) &&
-			(whole == compiled.UnknownProtocol || whole == compiled.HTTP10 && r.ProtoAtLeast(1, 1) && r.Proto == "HTTP/1.1") {
+		if r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(bytes.NewReader(in), maxFirstLine))); err == nil &&
+			isMethod(r.Method) &&
+			(whole == compiled.UnknownProtocol ||
+				whole == compiled.HTTP10 && r.ProtoAtLeast(1, 1) && r.Proto == "HTTP/1.1") {
 			t.Errorf("%s %s gets the TCP chain", r.Method, r.RequestURI)
 		}
 	})
@@ -99,7 +108,8 @@ func isMethod(s string) bool {
 // An HTTP server behind the TCP chain may take the first line of HTTP/2's preface for a request; half a line it does not.
 func TestTruncatedPrefaceIsHTTP2(t *testing.T) {
 	for in, want := range map[string]compiled.SniffedProtocol{
-		"PRI * HTTP/2.0\r\n\r\n": compiled.H2C, "\r\nPRI * HTTP/2.0\r\n": compiled.H2C, "PRI * HTTP/2.0\r\n\r\nSM\r\n": compiled.H2C, "PRI * HTTP": compiled.UnknownProtocol,
+		"PRI * HTTP/2.0\r\n\r\n": compiled.H2C, "\r\nPRI * HTTP/2.0\r\n": compiled.H2C,
+		"PRI * HTTP/2.0\r\n\r\nSM\r\n": compiled.H2C, "PRI * HTTP": compiled.UnknownProtocol,
 	} {
 		got, read, err := detectProtocol(in, 5)
 		if got != want || string(read) != in || err != nil {
@@ -111,8 +121,9 @@ func TestTruncatedPrefaceIsHTTP2(t *testing.T) {
 // nginx and Node.js take a request behind any number of empty lines. Ours refuses it, so it must not get the TCP chain.
 func TestLeadingEmptyLinesAreSkipped(t *testing.T) {
 	for in, want := range map[string]compiled.SniffedProtocol{
-		"\r\n\r\nGET /admin HTTP/1.1\r\n": compiled.HTTP11, "\n\r\n\nGET /admin HTTP/1.1\r\n": compiled.HTTP11, "\r\n\r\n" + HTTP2Preface: compiled.H2C,
-		"\r\n\r\nhello\r\n": compiled.UnknownProtocol, "\r\rGET /admin HTTP/1.1\r\n": compiled.UnknownProtocol,
+		"\r\n\r\nGET /admin HTTP/1.1\r\n": compiled.HTTP11, "\n\r\n\nGET /admin HTTP/1.1\r\n": compiled.HTTP11,
+		"\r\n\r\n" + HTTP2Preface: compiled.H2C,
+		"\r\n\r\nhello\r\n":       compiled.UnknownProtocol, "\r\rGET /admin HTTP/1.1\r\n": compiled.UnknownProtocol,
 	} {
 		if got, read, err := detectProtocol(in, 3); got != want || !strings.HasPrefix(in, string(read)) || err != nil {
 			t.Errorf("%q is protocol %v, want %v; %q was read, %v", in, got, want, read, err)

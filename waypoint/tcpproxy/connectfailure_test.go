@@ -29,7 +29,12 @@ func TestFailedConnectReleasesConnSlot(t *testing.T) {
 	t.Cleanup(m.Close)
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {
 		Name: "c", CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1},
-		Endpoints: []*compiled.Endpoint{{Key: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}}}},
+		Endpoints: []*compiled.Endpoint{
+			{
+				Key: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1,
+				Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}},
+			},
+		},
 	}}})
 	env := &Env{Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
 	c := m.Get("c")

@@ -89,13 +89,15 @@ func TestCloseAndResetPropagate(t *testing.T) {
 			m.chain.Store(&compiled.Chain{HTTP: &compiled.HTTPManager{}})
 			m.session.Recheck()
 			time.Sleep(time.Minute)
-			m.checkState(resetMarker, resetMarker, "after 45s NR filter_chain_changed_protocol, no_service 10.96.0.10:80")
+			m.checkState(resetMarker, resetMarker,
+				"after 45s NR filter_chain_changed_protocol, no_service 10.96.0.10:80")
 		},
 		"it cannot be honoured any more": func(m *testMesh) {
 			m.setFilters().ConfigErr = errors.New("a filter that is not known")
 			m.session.Recheck()
 			time.Sleep(time.Minute)
-			m.checkState(resetMarker, resetMarker, "after 45s NFCF config_refused, refused_config a filter that is not known")
+			m.checkState(resetMarker, resetMarker,
+				"after 45s NFCF config_refused, refused_config a filter that is not known")
 		},
 		"the server is to have TLS": func(m *testMesh) {
 			m.requireUpstreamTLS()
@@ -122,8 +124,14 @@ func TestIdleTimeoutAndMaxDuration(t *testing.T) {
 		idle, longest, limit time.Duration
 		log                  string
 	}{
-		{time.Minute, time.Hour, time.Minute, "after 3m30s - tcp_session_idle_timeout, idle_timeout connectionPool.tcp.idleTimeout"},
-		{time.Minute, 3 * time.Minute, 3 * time.Minute, "after 3m0s DT max_connection_duration, duration_limit connectionPool.tcp.maxConnectionDuration"},
+		{
+			time.Minute, time.Hour, time.Minute,
+			"after 3m30s - tcp_session_idle_timeout, idle_timeout connectionPool.tcp.idleTimeout",
+		},
+		{
+			time.Minute, 3 * time.Minute, 3 * time.Minute,
+			"after 3m0s DT max_connection_duration, duration_limit connectionPool.tcp.maxConnectionDuration",
+		},
 	} {
 		withTestMesh(t, func(m *testMesh) {
 			m.tcp.IdleTimeout, m.tcp.MaxDuration = c.idle, c.longest
@@ -142,7 +150,10 @@ func TestIdleTimeoutAndMaxDuration(t *testing.T) {
 
 // ejects has the cluster take an endpoint out after so many failures in a row.
 func (m *testMesh) enableOutlierDetection(after uint32) {
-	m.cluster.Outlier = &compiled.OutlierDetection{Consecutive5xx: after, EnforceConsecutive5xx: 100, Interval: time.Hour, BaseEjectionTime: time.Hour, MaxEjectionPercent: 100}
+	m.cluster.Outlier = &compiled.OutlierDetection{
+		Consecutive5xx: after, EnforceConsecutive5xx: 100, Interval: time.Hour, BaseEjectionTime: time.Hour,
+		MaxEjectionPercent: 100,
+	}
 }
 
 // How a session finds its server, or does not.
@@ -157,13 +168,17 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 	for name, do := range map[string]func(m *testMesh){
 		"as many attempts as there may be": func(m *testMesh) {
 			m.enableOutlierDetection(1)
-			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*compiled.Endpoint{newPodEndpoint(1, 0), newPodEndpoint(2, 1), newPodEndpoint(3, 2)}, 2
+			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*compiled.Endpoint{
+				newPodEndpoint(1, 0), newPodEndpoint(2, 1), newPodEndpoint(3, 2),
+			}, 2
 			m.tunnelDelays[one], m.tunnelDelays[two] = -1, -1
 			m.startSession()
 			m.checkState(resetMarker, noConnMarker, "after 0s UF,URX, port_closed CONNECT failed with status 503")
 			r := m.records[0]
-			if r.Attempts != 2 || r.EarlierHosts != "pod1," || r.UpstreamHost != "pod2" || r.Destination.Name != "pod2" || r.UpstreamWireBytesSent != 0 ||
-				r.UpstreamTransportFailureReason != "CONNECT 10.0.0.2:80: CONNECT failed with status 503" || m.session.failedHost.Key != two {
+			if r.Attempts != 2 || r.EarlierHosts != "pod1," || r.UpstreamHost != "pod2" ||
+				r.Destination.Name != "pod2" || r.UpstreamWireBytesSent != 0 ||
+				r.UpstreamTransportFailureReason != "CONNECT 10.0.0.2:80: CONNECT failed with status 503" ||
+				m.session.failedHost.Key != two {
 				m.t.Errorf("%+v", r)
 			}
 			ejected(m, 2)
@@ -176,7 +191,9 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 		},
 		"the third one serves": func(m *testMesh) {
 			m.enableOutlierDetection(1)
-			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*compiled.Endpoint{newPodEndpoint(1, 0), newPodEndpoint(2, 1), newPodEndpoint(3, 2)}, 9
+			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*compiled.Endpoint{
+				newPodEndpoint(1, 0), newPodEndpoint(2, 1), newPodEndpoint(3, 2),
+			}, 9
 			m.tunnelDelays[one], m.tunnelDelays[two] = -1, -1
 			m.startSession()
 			if m.checkState("", "", ""); !slices.Equal(m.dialedPods, []string{one, two, three}) {
@@ -194,7 +211,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 		},
 		"a silent endpoint takes no attempt": func(m *testMesh) {
 			m.enableOutlierDetection(1)
-			m.cluster.Endpoints, m.tunnelDelays[one] = []*compiled.Endpoint{newPodEndpoint(1, 0), newPodEndpoint(2, 1)}, time.Minute
+			m.cluster.Endpoints, m.tunnelDelays[one] = []*compiled.Endpoint{newPodEndpoint(1, 0), newPodEndpoint(2, 1)},
+				time.Minute
 			m.cluster.CircuitBreakers.MaxConnections = 2 // the probe of the silent one is a connection, too
 			m.startSession()
 			time.Sleep(2 * time.Second)
@@ -218,7 +236,9 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.setFilters(newFixedPolicy("new", false))
 			m.session.Recheck()
 			time.Sleep(time.Second)
-			if synctest.Wait(); m.client.transcript() != resetMarker || m.server != nil && m.server.transcript() != "<CANCEL>" || m.records[0].ConnectionTerminationDetails != "denied" {
+			if synctest.Wait(); m.client.transcript() != resetMarker ||
+				m.server != nil && m.server.transcript() != "<CANCEL>" ||
+				m.records[0].ConnectionTerminationDetails != "denied" {
 				m.t.Errorf("the client has %q, the server %q", m.client.transcript(), m.server.transcript())
 			}
 		},
@@ -234,7 +254,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 		"the cluster cannot be honoured": func(m *testMesh) {
 			m.cluster.ConfigErr = errors.New("a socket that is not known")
 			m.startSession()
-			m.checkState(resetMarker, noConnMarker, "after 0s NFCF config_refused, refused_config a socket that is not known")
+			m.checkState(resetMarker, noConnMarker,
+				"after 0s NFCF config_refused, refused_config a socket that is not known")
 		},
 		"it has as many connections as it may": func(m *testMesh) {
 			m.cluster.CircuitBreakers.MaxConnections = 0
@@ -249,18 +270,23 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 		"the name leads nowhere": func(m *testMesh) {
 			m.cluster.DynamicDNS, m.info.RequestedServerName = &compiled.DynamicDNS{HostWildcard: "*.example"}, "other"
 			m.startSession()
-			m.checkState(resetMarker, noConnMarker, `after 0s DF, name_not_found name "other": does not match *.example`)
+			m.checkState(resetMarker, noConnMarker,
+				`after 0s DF, name_not_found name "other": does not match *.example`)
 			if got := m.records[0].UpstreamTransportFailureReason; got != `name "other": does not match *.example` {
 				m.t.Error(got)
 			}
 		},
 		"the client's address decides": func(m *testMesh) {
-			m.cluster.LB, m.cluster.Endpoints, m.tcp.HashSourceIP = compiled.LBConfig{Policy: compiled.Maglev, MaglevTableSize: 251}, nil, true
+			m.cluster.LB, m.cluster.Endpoints, m.tcp.HashSourceIP = compiled.LBConfig{
+				Policy: compiled.Maglev, MaglevTableSize: 251,
+			}, nil, true
 			for n := range 200 {
 				m.cluster.Endpoints = append(m.cluster.Endpoints, newPodEndpoint(n+1, 0))
 			}
 			m.startSession()
-			h, _ := m.env.Clusters.Get("c").Pick(&cluster.PickContext{Hash: route.HashAddress(m.info.Remote.Addr()), HasHash: true})
+			h, _ := m.env.Clusters.Get("c").Pick(&cluster.PickContext{
+				Hash: route.HashAddress(m.info.Remote.Addr()), HasHash: true,
+			})
 			if !slices.Equal(m.dialedPods, []string{h.Key}) {
 				m.t.Errorf("asked %v, want %s", m.dialedPods, h.Key)
 			}
@@ -280,17 +306,23 @@ type recordingReporter struct {
 func (r *recordingReporter) Interval() time.Duration { return r.period }
 func (r *recordingReporter) Report(rec *telemetry.Record, p filter.SessionPhase) {
 	lasted, _ := rec.Duration.Get()
-	r.reports = append(r.reports, fmt.Sprint([]string{"opened", "ongoing", "closed"}[p], " ", lasted, " ", rec.BytesReceived, "/", rec.BytesSent))
+	r.reports = append(r.reports,
+		fmt.Sprint([]string{"opened", "ongoing", "closed"}[p], " ", lasted, " ", rec.BytesReceived, "/", rec.BytesSent))
 }
 
 func newTestMetadata(value string) *corev3.Metadata {
-	return &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{"mine": {Fields: map[string]*structpb.Value{"from": structpb.NewStringValue(value)}}}}
+	return &corev3.Metadata{
+		FilterMetadata: map[string]*structpb.Struct{
+			"mine": {Fields: map[string]*structpb.Value{"from": structpb.NewStringValue(value)}},
+		},
+	}
 }
 
 // All that a record has of a session, and who is told of it.
 func TestSessionRecordAndReports(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
-		client, verdict := &telemetry.Peer{Name: "client"}, telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/all", Allowed: true}}
+		client, verdict := &telemetry.Peer{Name: "client"},
+			telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/all", Allowed: true}}
 		finds := networkFilterFunc(func(c *filter.Conn) *filter.Denial {
 			c.Peer, c.Authz = client, verdict
 			c.State.Set(filter.PeerPrincipalKey, "spiffe://client", filter.NotShared)
@@ -298,8 +330,11 @@ func TestSessionRecordAndReports(t *testing.T) {
 			return nil
 		})
 		often := &recordingReporter{networkFilterFunc: finds, period: 2 * time.Second}
-		m.setFilters(&recordingReporter{networkFilterFunc: finds, period: time.Hour}, often, &recordingReporter{networkFilterFunc: finds, period: 3 * time.Second}, &recordingReporter{networkFilterFunc: finds})
-		m.cluster.AltStatName, m.cluster.Service.Host, m.cluster.Metadata, m.cluster.Endpoints[0].Metadata = "short", "db", newTestMetadata("cluster"), newTestMetadata("endpoint")
+		m.setFilters(&recordingReporter{networkFilterFunc: finds, period: time.Hour}, often,
+			&recordingReporter{networkFilterFunc: finds, period: 3 * time.Second},
+			&recordingReporter{networkFilterFunc: finds})
+		m.cluster.AltStatName, m.cluster.Service.Host, m.cluster.Metadata, m.cluster.Endpoints[0].Metadata = "short",
+			"db", newTestMetadata("cluster"), newTestMetadata("endpoint")
 		m.tunnelDelays["10.0.0.1:80"], m.info.TunnelStart = time.Second/2, time.Now().Add(-time.Second).UnixNano()
 		m.env.RouteMetrics, m.env.Tap = &metrics.Routes{}, &tap.Tap{}
 		m.env.RouteMetrics.Snapshot()
@@ -317,24 +352,35 @@ func TestSessionRecordAndReports(t *testing.T) {
 		m.checkState("bye<end>", "hello<end>", "after 3s -")
 		got, half := m.records[0], telemetry.At(time.Second/2)
 		want := telemetry.Record{
-			Start: got.Start, Duration: telemetry.Took(3 * time.Second), FilterChain: "chain", ConnectionID: 7, DownstreamRemote: m.info.Remote, DownstreamLocal: m.info.Local,
+			Start: got.Start, Duration: telemetry.Took(3 * time.Second), FilterChain: "chain", ConnectionID: 7,
+			DownstreamRemote: m.info.Remote, DownstreamLocal: m.info.Local,
 			Timing: telemetry.Timing{
-				TunnelStart: telemetry.Before(time.Second), PoolWait: telemetry.At(0), PoolReady: half, ConnectStart: telemetry.At(0), ConnectEnd: half, SessionEnd: telemetry.At(3 * time.Second),
+				TunnelStart: telemetry.Before(time.Second), PoolWait: telemetry.At(0), PoolReady: half,
+				ConnectStart: telemetry.At(0), ConnectEnd: half, SessionEnd: telemetry.At(3 * time.Second),
 			},
-			Source: client, PeerPrincipal: "spiffe://client", LocalPrincipal: "spiffe://waypoint", Authz: verdict, Metadata: got.Metadata, FilterState: got.FilterState,
-			UpstreamCluster: "c", UpstreamClusterAlt: "short", Service: &telemetry.Service{Host: "db"}, Attempts: 1, UpstreamHost: "pod1", UpstreamAddress: netip.MustParseAddrPort("10.0.0.1:80"),
-			Destination: &telemetry.Peer{Name: "told"}, Link: &telemetry.Link{ID: 1, LocalText: "envoy://internal_client_address/"},
-			BytesReceived: 5, WireBytesReceived: 5, UpstreamWireBytesSent: 5, BytesSent: 3, WireBytesSent: 3, UpstreamWireBytesReceived: 3,
+			Source: client, PeerPrincipal: "spiffe://client", LocalPrincipal: "spiffe://waypoint", Authz: verdict,
+			Metadata: got.Metadata, FilterState: got.FilterState,
+			UpstreamCluster: "c", UpstreamClusterAlt: "short", Service: &telemetry.Service{Host: "db"}, Attempts: 1,
+			UpstreamHost: "pod1", UpstreamAddress: netip.MustParseAddrPort("10.0.0.1:80"),
+			Destination:   &telemetry.Peer{Name: "told"},
+			Link:          &telemetry.Link{ID: 1, LocalText: "envoy://internal_client_address/"},
+			BytesReceived: 5, WireBytesReceived: 5, UpstreamWireBytesSent: 5, BytesSent: 3, WireBytesSent: 3,
+			UpstreamWireBytesReceived: 3,
 		}
 		if !reflect.DeepEqual(got, want) || !got.Start.Equal(m.startTime) {
 			m.t.Errorf("%+v, want\n%+v", got, want)
 		}
-		for source, from := range map[telemetry.MetadataSource]string{telemetry.MetadataCluster: "cluster", telemetry.MetadataUpstreamHost: "endpoint", telemetry.MetadataRoute: ""} {
-			if v := got.Metadata.Lookup(source, "mine", []string{"from"}); v.GetStringValue() != from || got.Metadata.Lookup(source, "other", nil) != nil {
+		for source, from := range map[telemetry.MetadataSource]string{
+			telemetry.MetadataCluster: "cluster", telemetry.MetadataUpstreamHost: "endpoint",
+			telemetry.MetadataRoute: "",
+		} {
+			if v := got.Metadata.Lookup(source, "mine", []string{"from"}); v.GetStringValue() != from ||
+				got.Metadata.Lookup(source, "other", nil) != nil {
 				m.t.Errorf("metadata of %q: %v", from, v)
 			}
 		}
-		if reports := strings.Join(often.reports, ", "); reports != "opened 500ms 0/0, ongoing 2.5s 5/0, closed 3s 5/3" {
+		if reports := strings.Join(often.reports,
+			", "); reports != "opened 500ms 0/0, ongoing 2.5s 5/0, closed 3s 5/3" {
 			m.t.Error(reports)
 		}
 		if counts, _ := m.env.RouteMetrics.Snapshot(); len(counts) != 1 || len(watcher.Requests) != 1 {
@@ -378,7 +424,9 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 	}{{"first", "second", 6}, {"", strings.Repeat("x", message.LargeChunkSize+1), 1}, {"", "", 0}} {
 		down, up, from := &unwritableConn{}, &unwritableConn{}, stringConn{reader: strings.NewReader(c.text)}
 		s := &Session{downstream: down, upstream: up}
-		s.copyDirection(from, up, []byte(c.prefix), &s.bytesReceived, func(err error) { t.Errorf("the other side is blamed: %v", err) })
+		s.copyDirection(from, up, []byte(c.prefix), &s.bytesReceived, func(err error) {
+			t.Errorf("the other side is blamed: %v", err)
+		})
 		if down.resets != 1 || up.resets != 1 || from.reader.Len() != c.left {
 			t.Errorf("%q: %d and %d resets, %d bytes are left", c.prefix, down.resets, up.resets, from.reader.Len())
 		}
@@ -410,7 +458,11 @@ func TestBothConnectionsAreClosed(t *testing.T) {
 
 // Each weight has its share, be it the smallest.
 func TestSmallestWeightsAreSelected(t *testing.T) {
-	tcp := &compiled.TCPProxy{TotalWeight: 3, Clusters: []compiled.WeightedCluster{{Name: "a", Weight: 1}, {Name: "b", Weight: 1}, {Name: "c", Weight: 1}, {Name: "none"}}}
+	tcp := &compiled.TCPProxy{
+		TotalWeight: 3, Clusters: []compiled.WeightedCluster{
+			{Name: "a", Weight: 1}, {Name: "b", Weight: 1}, {Name: "c", Weight: 1}, {Name: "none"},
+		},
+	}
 	got := map[string]int{}
 	for range 3000 {
 		got[pickWeightedCluster(tcp)]++

@@ -13,22 +13,37 @@ import (
 
 // These are the ways in which a session ends, beside what filters deny and the end of both sides: what logs have of it, and the cause if that is a failure.
 var (
-	noChain           = filter.Denial{Details: "filter_chain_not_found", Flag: telemetry.FlagNoRouteFound, Cause: failures.NoService}
-	unsupportedConfig = filter.Denial{Details: "config_refused", Flag: telemetry.FlagNoFilterConfigFound, Cause: failures.RefusedConfig}
-	protocolChanged   = filter.Denial{Details: "filter_chain_changed_protocol", Flag: telemetry.FlagNoRouteFound, Cause: failures.NoService}
+	noChain = filter.Denial{
+		Details: "filter_chain_not_found", Flag: telemetry.FlagNoRouteFound, Cause: failures.NoService,
+	}
+	unsupportedConfig = filter.Denial{
+		Details: "config_refused", Flag: telemetry.FlagNoFilterConfigFound, Cause: failures.RefusedConfig,
+	}
+	protocolChanged = filter.Denial{
+		Details: "filter_chain_changed_protocol", Flag: telemetry.FlagNoRouteFound, Cause: failures.NoService,
+	}
 	// A policy about the name can't be asked, and the server may understand the hello.
-	unreadableHello  = filter.Denial{Details: "tls_hello_unreadable", Cause: failures.BadRequest, Reason: "a policy matches on the SNI, but the TLS ClientHello cannot be parsed"}
+	unreadableHello = filter.Denial{
+		Details: "tls_hello_unreadable", Cause: failures.BadRequest,
+		Reason: "a policy matches on the SNI, but the TLS ClientHello cannot be parsed",
+	}
 	policyChanged    = filter.Denial{Details: "policy_changed"}
 	drainTimeExpired = filter.Denial{Details: "configuration_changed", Cause: failures.DurationLimit}
-	overloaded       = filter.Denial{Details: "overload", Flag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload}
+	overloaded       = filter.Denial{
+		Details: "overload", Flag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload,
+	}
 
 	noCluster         = filter.Denial{Flag: telemetry.FlagNoClusterFound, Cause: failures.NoDestination}
 	noHealthyUpstream = filter.Denial{Flag: telemetry.FlagNoHealthyUpstream, Cause: failures.NoEndpoints}
 	nameNotFound      = filter.Denial{Flag: telemetry.FlagDNSResolutionFailed, Cause: failures.NameNotFound}
 	poolOverflow      = filter.Denial{Flag: telemetry.FlagUpstreamOverflow, Cause: failures.CircuitBreaker}
-	connectFailure    = filter.Denial{Flag: telemetry.FlagUpstreamConnectionFailure, Cause: failures.EndpointUnreachable}
+	connectFailure    = filter.Denial{
+		Flag: telemetry.FlagUpstreamConnectionFailure, Cause: failures.EndpointUnreachable,
+	}
 
-	maxDurationReached = filter.Denial{Details: "max_connection_duration", Flag: telemetry.FlagDurationTimeout, Cause: failures.DurationLimit}
+	maxDurationReached = filter.Denial{
+		Details: "max_connection_duration", Flag: telemetry.FlagDurationTimeout, Cause: failures.DurationLimit,
+	}
 	idleTimeoutReached = filter.Denial{Details: "tcp_session_idle_timeout", Cause: failures.IdleTimeout}
 	upstreamTLSChanged = filter.Denial{Details: "upstream_tls_changed"}
 )
@@ -36,7 +51,9 @@ var (
 // diagnose finds out why the session failed, for its record and the log of failures. tcp is nil where the chain is for something else.
 func (s *Session) diagnose(tcp *compiled.TCPProxy, d *filter.Denial) {
 	r := &s.rec
-	c := diagnosis.Case{Cause: d.Cause, Record: r, Detail: d.Reason, Err: s.connectErr, Host: s.failedHost, TunnelDst: s.info.Local}
+	c := diagnosis.Case{
+		Cause: d.Cause, Record: r, Detail: d.Reason, Err: s.connectErr, Host: s.failedHost, TunnelDst: s.info.Local,
+	}
 	if r.UpstreamCluster != "" {
 		c.Cluster = s.env.Clusters.Get(r.UpstreamCluster)
 	}

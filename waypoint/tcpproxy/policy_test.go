@@ -30,7 +30,8 @@ func TestDenialRecordNamesPolicyAndCluster(t *testing.T) {
 			m.startSession()
 			m.setFilters(newFixedPolicy("new", false))
 			m.session.Recheck()
-			m.checkState(resetMarker, map[bool]string{false: noConnMarker, true: resetMarker}[later], "after 0s - denied")
+			m.checkState(resetMarker, map[bool]string{false: noConnMarker, true: resetMarker}[later],
+				"after 0s - denied")
 			want := map[bool]string{false: "old", true: "new"}[later]
 			if r := m.records[0]; r.Authz.Policy != want || r.ResponseCodeDetails != want || r.UpstreamCluster != "c" {
 				m.t.Errorf("%+v", r)
@@ -66,7 +67,9 @@ func TestFiltersRunOnce(t *testing.T) {
 // A denial may hold its client for a while, so that it does not come back at once.
 func TestDenialDelaysReset(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
-		m.setFilters(networkFilterFunc(func(*filter.Conn) *filter.Denial { return &filter.Denial{Details: "limited", Delay: time.Second} }))
+		m.setFilters(networkFilterFunc(func(*filter.Conn) *filter.Denial {
+			return &filter.Denial{Details: "limited", Delay: time.Second}
+		}))
 		m.startSession()
 		m.checkState("", noConnMarker, "")
 		time.Sleep(time.Second)
@@ -78,7 +81,9 @@ func TestDenialDelaysReset(t *testing.T) {
 func TestPushDuringDeferredCheck(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			c.PendingChecks = append(c.PendingChecks, filter.DeferredCheck{Key: "service", Run: func(context.Context) *filter.Denial { time.Sleep(time.Second); return nil }})
+			c.PendingChecks = append(c.PendingChecks, filter.DeferredCheck{
+				Key: "service", Run: func(context.Context) *filter.Denial { time.Sleep(time.Second); return nil },
+			})
 			return nil
 		}))
 		m.startSession()
@@ -110,13 +115,18 @@ func TestLateHelloIsCheckedBeforeForwarding(t *testing.T) {
 		pause      time.Duration // after its first bytes
 		log, named string        // "": the server gets it
 	}{
-		"logs want the name":       {input: bad, named: "bad.example"},
-		"policy allows it":         {reads: true, input: good, named: "good.example"},
-		"policy denies it":         {reads: true, input: bad, named: "bad.example", log: "after 1m0s - denied"},
-		"it is no TLS":             {reads: true, input: "GET / HTTP/1.1\r\n\r\n"},
-		"it takes its time":        {reads: true, within: 5 * time.Second, input: good, pause: 4 * time.Second, named: "good.example"},
-		"… as long as it likes":    {reads: true, input: good, pause: time.Hour, named: "good.example"},
-		"… or too long":            {reads: true, within: 5 * time.Second, input: good, pause: 6 * time.Second, log: "after 1m5s - tls_hello_unreadable, bad_request " + unreadableHello.Reason},
+		"logs want the name": {input: bad, named: "bad.example"},
+		"policy allows it":   {reads: true, input: good, named: "good.example"},
+		"policy denies it":   {reads: true, input: bad, named: "bad.example", log: "after 1m0s - denied"},
+		"it is no TLS":       {reads: true, input: "GET / HTTP/1.1\r\n\r\n"},
+		"it takes its time": {
+			reads: true, within: 5 * time.Second, input: good, pause: 4 * time.Second, named: "good.example",
+		},
+		"… as long as it likes": {reads: true, input: good, pause: time.Hour, named: "good.example"},
+		"… or too long": {
+			reads: true, within: 5 * time.Second, input: good, pause: 6 * time.Second,
+			log: "after 1m5s - tls_hello_unreadable, bad_request " + unreadableHello.Reason,
+		},
 		"… which logs put up with": {within: 5 * time.Second, input: good, pause: 6 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -140,8 +150,10 @@ func TestLateHelloIsCheckedBeforeForwarding(t *testing.T) {
 					m.checkState("first", c.input, "")
 					m.client.Reset(message.Cancel)
 				}
-				if synctest.Wait(); m.records[0].RequestedServerName != c.named || c.log == "" && m.records[0].BytesReceived != uint64(len(c.input)) {
-					m.t.Errorf("the record has %q, and %d bytes", m.records[0].RequestedServerName, m.records[0].BytesReceived)
+				if synctest.Wait(); m.records[0].RequestedServerName != c.named ||
+					c.log == "" && m.records[0].BytesReceived != uint64(len(c.input)) {
+					m.t.Errorf("the record has %q, and %d bytes", m.records[0].RequestedServerName,
+						m.records[0].BytesReceived)
 				}
 			})
 		})
@@ -164,7 +176,8 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 	denied(true, func(m *testMesh) {
 		time.Sleep(time.Second / 2)
 		m.client.send(hello)
-		if m.checkState(resetMarker, noConnMarker, "after 500ms - denied"); m.records[0].RequestedServerName != "db.example" {
+		if m.checkState(resetMarker, noConnMarker,
+			"after 500ms - denied"); m.records[0].RequestedServerName != "db.example" {
 			m.t.Errorf("the record has %q", m.records[0].RequestedServerName)
 		}
 	})

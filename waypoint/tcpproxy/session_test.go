@@ -85,16 +85,26 @@ func (w *echoEnv) Log(r *telemetry.Record)                       { w.lastRecord,
 
 // to is a cluster that takes one connection.
 func newTestCluster(name string, addresses ...string) *compiled.Cluster {
-	c := &compiled.Cluster{Name: name, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1}}
+	c := &compiled.Cluster{
+		Name: name, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1},
+	}
 	for _, a := range addresses {
-		c.Endpoints = append(c.Endpoints, &compiled.Endpoint{Key: a, Address: netip.MustParseAddrPort(a), Weight: 1, Hops: []compiled.Hop{{Dial: a}}})
+		c.Endpoints = append(c.Endpoints, &compiled.Endpoint{
+			Key: a, Address: netip.MustParseAddrPort(a), Weight: 1, Hops: []compiled.Hop{{Dial: a}},
+		})
 	}
 	return c
 }
 
 func (w *echoEnv) newEnv() *Env {
 	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: slog.New(slog.DiscardHandler)})
-	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": newTestCluster("c", "10.0.0.1:80"), "breaks": newTestCluster("breaks", "10.0.0.3:80"), "empty": newTestCluster("empty"), "closed": newTestCluster("closed", "10.0.0.2:80"), "full": newTestCluster("full", "10.0.0.1:80")}})
+	m.Update(&compiled.Config{
+		Clusters: map[string]*compiled.Cluster{
+			"c": newTestCluster("c", "10.0.0.1:80"), "breaks": newTestCluster("breaks", "10.0.0.3:80"),
+			"empty": newTestCluster("empty"), "closed": newTestCluster("closed", "10.0.0.2:80"),
+			"full": newTestCluster("full", "10.0.0.1:80"),
+		},
+	})
 	return &Env{Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
 }
 
@@ -122,7 +132,9 @@ func TestSessionEndAndLog(t *testing.T) {
 		bytes   uint64
 		reports int // at the beginning, each 25 s, and at the end
 	}{
-		{name: "the client ends, and hears the rest", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Hour, MaxDuration: time.Hour}}, bytes: 4, reports: 2,
+		{name: "the client ends, and hears the rest", chain: compiled.Chain{
+			TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Hour, MaxDuration: time.Hour},
+		}, bytes: 4, reports: 2,
 			client: func(t *testing.T, c *pipeConn, _ *echoEnv, _ *Session) {
 				go func() {
 					_, _ = c.Write([]byte("word"))
@@ -132,19 +144,54 @@ func TestSessionEndAndLog(t *testing.T) {
 					t.Errorf("the client hears %q, %v", received, err)
 				}
 			}},
-		{name: "idle", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Minute}}, details: "tcp_session_idle_timeout", lasts: time.Minute, reports: 4},
-		{name: "idle after a word", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Minute}}, details: "tcp_session_idle_timeout", lasts: 90 * time.Second, bytes: 4, reports: 5,
+		{
+			name: "idle", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Minute}},
+			details: "tcp_session_idle_timeout", lasts: time.Minute, reports: 4,
+		},
+		{
+			name: "idle after a word", chain: compiled.Chain{
+				TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Minute},
+			}, details: "tcp_session_idle_timeout", lasts: 90 * time.Second, bytes: 4, reports: 5,
 			client: func(t *testing.T, c *pipeConn, _ *echoEnv, _ *Session) {
 				time.Sleep(30 * time.Second)
 				checkEcho(t, c)
-			}},
-		{name: "too long", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer, MaxDuration: time.Minute}}, details: "max_connection_duration", flag: telemetry.FlagDurationTimeout, lasts: time.Minute, bytes: 4, reports: 4, client: func(t *testing.T, c *pipeConn, _ *echoEnv, _ *Session) { checkEcho(t, c) }},
-		{name: "policy denies it", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer}}, denies: true, details: "denied by policy", reports: 1},
-		{name: "no such cluster", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "gone"}}}}, flag: telemetry.FlagNoClusterFound, reports: 1},
-		{name: "no endpoint", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "empty"}}}}, flag: telemetry.FlagNoHealthyUpstream, reports: 1},
-		{name: "nobody listens", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "closed"}}}}, flag: telemetry.FlagUpstreamConnectionFailure, reports: 1},
-		{name: "too many connections", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "full"}}}}, flag: telemetry.FlagUpstreamOverflow, reports: 1},
-		{name: "a refused chain", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer}, ConfigErr: io.ErrUnexpectedEOF}, details: "config_refused", flag: telemetry.FlagNoFilterConfigFound, reports: 1},
+			},
+		},
+		{
+			name: "too long", chain: compiled.Chain{
+				TCP: &compiled.TCPProxy{Clusters: toServer, MaxDuration: time.Minute},
+			}, details: "max_connection_duration", flag: telemetry.FlagDurationTimeout, lasts: time.Minute, bytes: 4,
+			reports: 4, client: func(t *testing.T, c *pipeConn, _ *echoEnv, _ *Session) { checkEcho(t, c) },
+		},
+		{
+			name: "policy denies it", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer}}, denies: true,
+			details: "denied by policy", reports: 1,
+		},
+		{
+			name: "no such cluster", chain: compiled.Chain{
+				TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "gone"}}},
+			}, flag: telemetry.FlagNoClusterFound, reports: 1,
+		},
+		{
+			name: "no endpoint", chain: compiled.Chain{
+				TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "empty"}}},
+			}, flag: telemetry.FlagNoHealthyUpstream, reports: 1,
+		},
+		{
+			name: "nobody listens", chain: compiled.Chain{
+				TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "closed"}}},
+			}, flag: telemetry.FlagUpstreamConnectionFailure, reports: 1,
+		},
+		{
+			name: "too many connections", chain: compiled.Chain{
+				TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "full"}}},
+			}, flag: telemetry.FlagUpstreamOverflow, reports: 1,
+		},
+		{
+			name: "a refused chain", chain: compiled.Chain{
+				TCP: &compiled.TCPProxy{Clusters: toServer}, ConfigErr: io.ErrUnexpectedEOF,
+			}, details: "config_refused", flag: telemetry.FlagNoFilterConfigFound, reports: 1,
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -155,7 +202,8 @@ func TestSessionEndAndLog(t *testing.T) {
 				m.Get("full").Hosts()[0].TryBeginSession()
 				tt.chain.NetworkFilters, tt.chain.TCP.AccessLogs = []filter.Network{w}, []filter.AccessLog{w}
 				local, client := newPipePair()
-				s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{}, chainFunc(func() *compiled.Chain { return &tt.chain }))
+				s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
+					chainFunc(func() *compiled.Chain { return &tt.chain }))
 				done := make(chan struct{})
 				go func() {
 					defer close(done)
@@ -170,18 +218,24 @@ func TestSessionEndAndLog(t *testing.T) {
 				}
 				r := &w.lastRecord
 				lasted, _ := r.Duration.Get()
-				if w.logCount != 1 || r.ConnectionTerminationDetails != tt.details || tt.flag != telemetry.FlagNone && !r.Flags.Has(tt.flag) || lasted != tt.lasts {
-					t.Errorf("logged %d times: %q, flags %v, after %v", w.logCount, r.ConnectionTerminationDetails, r.Flags, lasted)
+				if w.logCount != 1 || r.ConnectionTerminationDetails != tt.details ||
+					tt.flag != telemetry.FlagNone && !r.Flags.Has(tt.flag) || lasted != tt.lasts {
+					t.Errorf("logged %d times: %q, flags %v, after %v", w.logCount, r.ConnectionTerminationDetails,
+						r.Flags, lasted)
 				}
-				if r.BytesReceived != r.BytesSent || r.BytesReceived < tt.bytes || (tt.bytes == 0) != (r.BytesSent == 0) {
+				if r.BytesReceived != r.BytesSent || r.BytesReceived < tt.bytes ||
+					(tt.bytes == 0) != (r.BytesSent == 0) {
 					t.Errorf("received %d bytes, sent %d", r.BytesReceived, r.BytesSent)
 				}
 				reached := tt.reports > 1
 				if w.reportCount != tt.reports || (w.dialCount == 1) != reached {
 					t.Errorf("%d reports, %d connections to the server", w.reportCount, w.dialCount)
 				}
-				if st := &env.Stats; st.Sessions.Load() != 1 || st.Active.Load() != 0 || (st.Denied.Load()+st.Failed.Load() == 0) != reached || m.Get("c").Stats.ConnectionsActive.Load() != 0 {
-					t.Errorf("active %d, denied %d, failed %d, connections %d", st.Active.Load(), st.Denied.Load(), st.Failed.Load(), m.Get("c").Stats.ConnectionsActive.Load())
+				if st := &env.Stats; st.Sessions.Load() != 1 || st.Active.Load() != 0 ||
+					(st.Denied.Load()+st.Failed.Load() == 0) != reached ||
+					m.Get("c").Stats.ConnectionsActive.Load() != 0 {
+					t.Errorf("active %d, denied %d, failed %d, connections %d", st.Active.Load(), st.Denied.Load(),
+						st.Failed.Load(), m.Get("c").Stats.ConnectionsActive.Load())
 				}
 			})
 		})
@@ -191,7 +245,12 @@ func TestSessionEndAndLog(t *testing.T) {
 // A session goes to one of several clusters, by their weights.
 func TestClustersArePickedByWeight(t *testing.T) {
 	for _, tt := range []struct{ a, b, fewest, most int }{{0, 5, 0, 0}, {5, 0, 1000, 1000}, {1, 3, 150, 350}} {
-		tcp := &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "a", Weight: uint32(tt.a)}, {Name: "b", Weight: uint32(tt.b)}}, TotalWeight: uint32(tt.a + tt.b)}
+		tcp := &compiled.TCPProxy{
+			Clusters: []compiled.WeightedCluster{
+				{Name: "a", Weight: uint32(tt.a)}, {Name: "b", Weight: uint32(tt.b)},
+			},
+			TotalWeight: uint32(tt.a + tt.b),
+		}
 		n := 0
 		for range 1000 {
 			if pickWeightedCluster(tcp) == "a" {
@@ -244,10 +303,11 @@ type deferringFilter struct {
 func (a *deferringFilter) Name() string { return a.name }
 func (a *deferringFilter) Connect(c *filter.Conn) *filter.Denial {
 	if !slices.Contains(c.PassedChecks, a.name) {
-		c.PendingChecks = append(c.PendingChecks, filter.DeferredCheck{Key: a.name, Run: func(context.Context) *filter.Denial {
-			a.callCount++
-			return a.result
-		}})
+		c.PendingChecks = append(c.PendingChecks,
+			filter.DeferredCheck{Key: a.name, Run: func(context.Context) *filter.Denial {
+				a.callCount++
+				return a.result
+			}})
 	}
 	return nil
 }
@@ -260,16 +320,20 @@ func TestDeferredChecksGateSession(t *testing.T) {
 		local, _ := newPipePair()
 		first, second := &deferringFilter{name: "first"}, &deferringFilter{name: "second", result: result}
 		chain := &compiled.Chain{TCP: &compiled.TCPProxy{}, NetworkFilters: []filter.Network{first, second}}
-		s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{}, chainFunc(func() *compiled.Chain { return chain }))
+		s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
+			chainFunc(func() *compiled.Chain { return chain }))
 		s.Serve(nil) // to no cluster, if it begins
-		if begun := env.Stats.Failed.Load() == 1; begun != (result == nil) || begun == (env.Stats.Denied.Load() == 1) || first.callCount != 1 || second.callCount != 1 {
+		if begun := env.Stats.Failed.Load() == 1; begun != (result == nil) || begun == (env.Stats.Denied.Load() == 1) ||
+			first.callCount != 1 || second.callCount != 1 {
 			t.Errorf("%v: begun %t, asked %d and %d times", result, begun, first.callCount, second.callCount)
 		}
 		if result == nil {
 			if d := s.runFilters(chain); d != nil {
 				t.Errorf("the same questions once more: %+v", d)
 			}
-			if d := s.runFilters(&compiled.Chain{TCP: &compiled.TCPProxy{}, NetworkFilters: []filter.Network{&deferringFilter{name: "third"}}}); d == nil || d.Details != "policy_changed" {
+			if d := s.runFilters(&compiled.Chain{TCP: &compiled.TCPProxy{},
+				NetworkFilters: []filter.Network{&deferringFilter{name: "third"}}}); d == nil ||
+				d.Details != "policy_changed" {
 				t.Errorf("a new question: %+v", d)
 			}
 		}
@@ -295,9 +359,14 @@ func TestUpstreamErrorIsLoggedAsFailure(t *testing.T) {
 	local, client := newPipePair()
 	go func() { _, _ = client.Write([]byte("word")) }()
 	env.NewSession(hbone.FromNetConn(local), &filter.Conn{}, chainFunc(func() *compiled.Chain {
-		return &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "breaks"}}, AccessLogs: []filter.AccessLog{w}}}
+		return &compiled.Chain{
+			TCP: &compiled.TCPProxy{
+				Clusters: []compiled.WeightedCluster{{Name: "breaks"}}, AccessLogs: []filter.AccessLog{w},
+			},
+		}
 	})).Serve(nil)
-	if f := w.lastRecord.Failure; f == nil || f.Cause != failures.EndpointReset || !w.lastRecord.Flags.Has(telemetry.FlagUpstreamConnectionTermination) {
+	if f := w.lastRecord.Failure; f == nil || f.Cause != failures.EndpointReset ||
+		!w.lastRecord.Flags.Has(telemetry.FlagUpstreamConnectionTermination) {
 		t.Errorf("%+v, flags %v", f, w.lastRecord.Flags)
 	}
 }

@@ -103,7 +103,8 @@ func (p *testPeer) transcript() string {
 // pod is an endpoint behind a tunnel.
 func newPodEndpoint(n int, priority uint32) *compiled.Endpoint {
 	a := fmt.Sprintf("10.0.0.%d:80", n)
-	return &compiled.Endpoint{Key: a, DisplayName: "pod" + fmt.Sprint(n), Address: netip.MustParseAddrPort(a), Weight: 1, Priority: priority,
+	return &compiled.Endpoint{Key: a, DisplayName: "pod" + fmt.Sprint(n), Address: netip.MustParseAddrPort(a),
+		Weight: 1, Priority: priority,
 		Hops: []compiled.Hop{{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: a, WantsPeerInfo: true}}}}
 }
 
@@ -111,17 +112,23 @@ func newPodEndpoint(n int, priority uint32) *compiled.Endpoint {
 func withTestMesh(t *testing.T, do func(m *testMesh)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		m := &testMesh{t: t, startTime: time.Now(), done: make(chan struct{}), tunnelDelays: map[string]time.Duration{}, cluster: newTestCluster("c")}
+		m := &testMesh{
+			t: t, startTime: time.Now(), done: make(chan struct{}), tunnelDelays: map[string]time.Duration{},
+			cluster: newTestCluster("c"),
+		}
 		m.cluster.Endpoints, m.cluster.LB.Policy = []*compiled.Endpoint{newPodEndpoint(1, 0)}, compiled.RoundRobin
 		m.tcp = &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "c"}}, AccessLogs: []filter.AccessLog{m}}
 		m.chain.Store(&compiled.Chain{Name: "chain", TCP: m.tcp})
-		m.info = filter.Conn{ID: 7, Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321")}
-		m.env = &Env{Clusters: cluster.NewManager(cluster.Options{Dialer: m, Logger: slog.New(slog.DiscardHandler)}), LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
-			if info != nil {
-				return &telemetry.Peer{Name: info.Baggage}
-			}
-			return &telemetry.Peer{Name: e.DisplayName}
-		}}
+		m.info = filter.Conn{
+			ID: 7, Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321"),
+		}
+		m.env = &Env{Clusters: cluster.NewManager(cluster.Options{Dialer: m, Logger: slog.New(slog.DiscardHandler)}),
+			LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
+				if info != nil {
+					return &telemetry.Peer{Name: info.Baggage}
+				}
+				return &telemetry.Peer{Name: e.DisplayName}
+			}}
 		defer func() {
 			close(m.done)
 			m.mu.Lock()
@@ -131,8 +138,10 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 			m.mu.Unlock()
 			c := m.env.Clusters.Get("c")
 			m.env.Clusters.Close()
-			if time.Sleep(time.Hour); m.env.Stats.Active.Load() != 0 || c.Stats.ConnectionsActive.Load() != 0 || c.Stats.RequestsActive.Load() != 0 {
-				t.Errorf("when all is over: %d sessions, %d connections", m.env.Stats.Active.Load(), c.Stats.ConnectionsActive.Load())
+			if time.Sleep(time.Hour); m.env.Stats.Active.Load() != 0 || c.Stats.ConnectionsActive.Load() != 0 ||
+				c.Stats.RequestsActive.Load() != 0 {
+				t.Errorf("when all is over: %d sessions, %d connections", m.env.Stats.Active.Load(),
+					c.Stats.ConnectionsActive.Load())
 			}
 		}()
 		do(m)
@@ -240,7 +249,8 @@ func (m *testMesh) checkState(client, server, log string) {
 		}
 	}
 	if m.client.transcript() != client || m.server.transcript() != server || got != log {
-		m.t.Errorf("the client has %.80q, the server %.80q, the log %q; want %.80q, %.80q, %q", m.client.transcript(), m.server.transcript(), got, client, server, log)
+		m.t.Errorf("the client has %.80q, the server %.80q, the log %q; want %.80q, %.80q, %q", m.client.transcript(),
+			m.server.transcript(), got, client, server, log)
 	}
 }
 

@@ -25,8 +25,10 @@ import (
 // newAcceptor makes what serves the HBONE connections of a port. Each question is answered by the configuration in force at that time.
 func (p *port) newAcceptor() *hbone.Acceptor {
 	return &hbone.Acceptor{
-		TLSConfig: p.tlsConfig, H2Options: p.h2Options, OnOpen: p.onConnOpened, Handler: p.serveConnect, ShouldShed: p.shouldShed,
-		OnHandshakeError: p.server.OnHandshakeError, OnParked: p.server.GC.RecordParked, Limit: &p.server.ConnLimit, PendingConns: &p.server.PendingConns, Logger: p.server.Log,
+		TLSConfig: p.tlsConfig, H2Options: p.h2Options, OnOpen: p.onConnOpened, Handler: p.serveConnect,
+		ShouldShed:       p.shouldShed,
+		OnHandshakeError: p.server.OnHandshakeError, OnParked: p.server.GC.RecordParked, Limit: &p.server.ConnLimit,
+		PendingConns: &p.server.PendingConns, Logger: p.server.Log,
 	}
 }
 
@@ -85,7 +87,8 @@ type hboneClient struct {
 func (p *port) onConnOpened(c *hbone.Conn) {
 	remote := hbone.AddrPort(c.Remote)
 	info := &hboneClient{connectedAt: time.Now(), Conn: filter.Conn{
-		ID: p.server.newConnID(), Local: hbone.AddrPort(c.Local), Remote: remote, RemoteString: remote.String(), TLS: true,
+		ID: p.server.newConnID(), Local: hbone.AddrPort(c.Local), Remote: remote,
+		RemoteString: remote.String(), TLS: true,
 		RequestedServerName: sniff.LowerServerName(c.TLS.ServerName), // a policy on it, and the log, see it as Envoy has it
 		Handshake:           &telemetry.TLS{State: &c.TLS},
 	}}
@@ -93,7 +96,8 @@ func (p *port) onConnOpened(c *hbone.Conn) {
 		info.Listener = l.Name
 		if ctx, err := p.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context); err == nil {
 			peer := ctx.Peer(&c.TLS)
-			info.PeerURISAN, info.LocalURISAN, info.PeerSubject, info.PeerDNSSANs = peer.URISAN, peer.LocalURISAN, peer.Subject, peer.DNSSANs
+			info.PeerURISAN, info.LocalURISAN, info.PeerSubject, info.PeerDNSSANs = peer.URISAN, peer.LocalURISAN,
+				peer.Subject, peer.DNSSANs
 			info.Handshake.PeerURISANs = strings.Join(peer.URISANs, ",")
 		}
 	}
@@ -150,7 +154,8 @@ func (p *port) shouldShed(c *hbone.Conn) (reject bool) {
 		return true
 	}
 	r := telemetry.Record{
-		Start: time.Now(), Protocol: telemetry.HTTP2, Method: http.MethodConnect, FilterChain: chain.Name, ResponseCodeDetails: "overload",
+		Start: time.Now(), Protocol: telemetry.HTTP2, Method: http.MethodConnect, FilterChain: chain.Name,
+		ResponseCodeDetails: "overload",
 	}
 	info.FillRecord(&r)
 	r.Flags.Set(telemetry.FlagOverloadManagerTerminated)

@@ -206,7 +206,8 @@ func (p *port) drainRejectedClients() {
 		}
 		client.verifiedSettings = settings
 		if err := ctx.VerifyEstablished(c.TLS, client.connectedAt); err != nil {
-			p.server.Log.Warn("draining an HBONE connection because the listener's TLS settings no longer accept the client",
+			p.server.Log.Warn(
+				"draining an HBONE connection because the listener's TLS settings no longer accept the client",
 				"remote", client.RemoteString, "identity", client.PeerURISAN, "error", err)
 			c.H2().Shutdown(p.server.DrainTime)
 		}

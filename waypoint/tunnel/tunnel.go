@@ -100,7 +100,9 @@ func (s *Server) newConnID() uint64 { return s.lastConnID.Add(1) }
 // enter makes the inside of a CONNECT before it is answered. Envoy's answer to one that leads nowhere has two forms, and this is what
 // makes the difference: without sniffing the chain is picked at once and its absence is a 503; with sniffing the 200 comes first
 // and a reset follows.
-func (s *Server) newTunnelHandler(x *filter.Exchange, a *exchange.Admission, to *compiled.InternalListener) exchange.TunnelHandler {
+func (s *Server) newTunnelHandler(
+	x *filter.Exchange, a *exchange.Admission, to *compiled.InternalListener,
+) exchange.TunnelHandler {
 	if to.ConfigErr != nil {
 		return nil // the exchange says why
 	}
@@ -284,7 +286,9 @@ func (nopResetNotifier) OnReset(func(*message.ResetError)) {}
 func (s *Server) serveHTTP(t message.Conn, c *tunneledConn, chain *compiled.Chain, prefix []byte) {
 	if d := runNetworkFilters(t, chain, &c.info); d != nil {
 		if d.Cause != failures.Unknown {
-			s.FailureLog.Diagnose(&diagnosis.Case{Record: newConnRecord(&c.info, time.Now()), Cause: d.Cause, Detail: d.Reason})
+			s.FailureLog.Diagnose(&diagnosis.Case{
+				Record: newConnRecord(&c.info, time.Now()), Cause: d.Cause, Detail: d.Reason,
+			})
 		}
 		d.WaitDelay(t)
 		t.Reset(message.ConnectError)
@@ -324,7 +328,8 @@ func (s *Server) serveCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_C
 	c.httpConn = exchange.Connection{Conn: t, Info: &c.info, Chains: c, Prefix: prefix, HTTP2: isH2, H2Options: &s.H2}
 	err := s.Exchange.ServeConn(&c.httpConn)
 	if err != nil && !errors.Is(err, exchange.ErrParked) && s.Log.Enabled(context.Background(), slog.LevelDebug) {
-		s.Log.Debug("tunneled connection closed with an error", "local", c.info.Local.String(), "remote", c.info.Remote.String(), "error", err)
+		s.Log.Debug("tunneled connection closed with an error", "local", c.info.Local.String(), "remote",
+			c.info.Remote.String(), "error", err)
 	}
 }
 

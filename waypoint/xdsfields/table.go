@@ -204,7 +204,10 @@ func (t *Table) addRule(r *Rule) error {
 func (t *Table) UnlistedRule(message protoreflect.FullName, path string) *Rule {
 	for _, p := range t.securePrefixes {
 		if strings.HasPrefix(string(message), p) {
-			return &Rule{Path: path, Class: FailClosed, Reason: "this field is not supported, and ignoring it could affect security"}
+			return &Rule{
+				Path: path, Class: FailClosed,
+				Reason: "this field is not supported, and ignoring it could affect security",
+			}
 		}
 	}
 	return &Rule{Path: path, Class: Reported, Reason: "this field is not supported"}

@@ -21,7 +21,8 @@ func TestZeroDiffersFromUnset(t *testing.T) {
 
 func TestFraction(t *testing.T) {
 	for denominator, want := range map[typev3.FractionalPercent_DenominatorType]uint32{
-		typev3.FractionalPercent_HUNDRED: 100, typev3.FractionalPercent_TEN_THOUSAND: 10_000, typev3.FractionalPercent_MILLION: 1_000_000, -1: 100,
+		typev3.FractionalPercent_HUNDRED: 100, typev3.FractionalPercent_TEN_THOUSAND: 10_000,
+		typev3.FractionalPercent_MILLION: 1_000_000, -1: 100,
 	} {
 		if n, of := Fraction(&typev3.FractionalPercent{Numerator: 3, Denominator: denominator}); n != 3 || of != want {
 			t.Errorf("%v: %d of %d", denominator, n, of)

@@ -13,11 +13,15 @@ import (
 )
 
 var allWorkloadFields = map[string]any{
-	"uid": "Kubernetes//Pod/shop/cart-1", "name": "cart-1", "namespace": "shop", "network": "net1", "cluster_id": "Kubernetes",
-	"trust_domain": "example.org", "service_account": "cart", "node": "node-a", "canonical_name": "cart", "canonical_revision": "v2",
-	"workload_name": "cart", "workload_type": int32(1), "status": int32(1), "network_mode": int32(1),
+	"uid": "Kubernetes//Pod/shop/cart-1", "name": "cart-1", "namespace": "shop", "network": "net1",
+	"cluster_id":   "Kubernetes",
+	"trust_domain": "example.org", "service_account": "cart", "node": "node-a", "canonical_name": "cart",
+	"canonical_revision": "v2",
+	"workload_name":      "cart", "workload_type": int32(1), "status": int32(1), "network_mode": int32(1),
 	"region": "eu", "zone": "eu-1", "subzone": "rack",
-	"addresses": [][]byte{{10, 0, 0, 1}, netip.MustParseAddr("fd00::1").AsSlice(), netip.MustParseAddr("::ffff:10.0.0.1").AsSlice()},
+	"addresses": [][]byte{
+		{10, 0, 0, 1}, netip.MustParseAddr("fd00::1").AsSlice(), netip.MustParseAddr("::ffff:10.0.0.1").AsSlice(),
+	},
 	// These are skipped.
 	"hostname": []byte("cart.example"), "tunnel_protocol": int32(1), "native_tunnel": true,
 	"authorization_policies": [][]byte{[]byte("a"), []byte("b")},
@@ -30,8 +34,9 @@ func TestDecodeAllFields(t *testing.T) {
 	}
 	want := &Workload{
 		UID: "Kubernetes//Pod/shop/cart-1", Name: "cart-1", Namespace: "shop", Network: "net1", ClusterID: "Kubernetes",
-		TrustDomain: "example.org", ServiceAccount: "cart", Node: "node-a", CanonicalName: "cart", CanonicalRevision: "v2",
-		WorkloadName: "cart", WorkloadType: CronJob, Healthy: false, HostNetwork: true,
+		TrustDomain: "example.org", ServiceAccount: "cart", Node: "node-a", CanonicalName: "cart",
+		CanonicalRevision: "v2",
+		WorkloadName:      "cart", WorkloadType: CronJob, Healthy: false, HostNetwork: true,
 		Region: "eu", Zone: "eu-1", Subzone: "rack",
 		Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")},
 	}
@@ -66,11 +71,23 @@ func TestDecodeErrors(t *testing.T) {
 		in         []byte
 	}{
 		{"empty", "uid: must not be empty", nil},
-		{"address of 5 bytes", "addresses: invalid length of 5 bytes", encodeWorkload(t, map[string]any{"uid": "u", "addresses": [][]byte{{1, 2, 3, 4, 5}}})},
-		{"not UTF-8", "name: not UTF-8", protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), []byte{0xff})},
-		{"truncated", "truncated", append(good[:len(good):len(good)], protowire.AppendTag(nil, 1, protowire.BytesType)...)},
+		{
+			"address of 5 bytes", "addresses: invalid length of 5 bytes",
+			encodeWorkload(t, map[string]any{"uid": "u", "addresses": [][]byte{{1, 2, 3, 4, 5}}}),
+		},
+		{
+			"not UTF-8", "name: not UTF-8",
+			protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), []byte{0xff}),
+		},
+		{
+			"truncated", "truncated",
+			append(good[:len(good):len(good)], protowire.AppendTag(nil, 1, protowire.BytesType)...),
+		},
 		{"garbage", "truncated or malformed", []byte("\x0f\xff\xff")},
-		{"truncated locality", "locality: field 1: truncated", protowire.AppendBytes(protowire.AppendTag(nil, 24, protowire.BytesType), []byte{0x0a, 9})},
+		{
+			"truncated locality", "locality: field 1: truncated",
+			protowire.AppendBytes(protowire.AppendTag(nil, 24, protowire.BytesType), []byte{0x0a, 9}),
+		},
 	} {
 		if _, err := Decode(c.in); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: error %v, want %q", c.name, err, c.want)
@@ -97,7 +114,8 @@ func FuzzDecode(f *testing.F) {
 		}
 		text := func(name protoreflect.Name) string { return m.Get(desc.Fields().ByName(name)).String() }
 		if err != nil {
-			if strings.HasPrefix(err.Error(), "uid: must not be empty") && text("uid") == "" || strings.HasPrefix(err.Error(), "addresses: ") {
+			if strings.HasPrefix(err.Error(), "uid: must not be empty") && text("uid") == "" ||
+				strings.HasPrefix(err.Error(), "addresses: ") {
 				return
 			}
 			t.Fatalf("refused: %v", err)

@@ -25,7 +25,9 @@ type fakeIstiod struct {
 	problems    chan string
 }
 
-func (s *fakeIstiod) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer) error {
+func (s *fakeIstiod) DeltaAggregatedResources(
+	stream discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer,
+) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err
@@ -50,7 +52,8 @@ func (s *fakeIstiod) DeltaAggregatedResources(stream discoveryv3.AggregatedDisco
 	}
 	if s.streamCount == 2 {
 		<-stream.Context().Done()
-	} else if got := ack.GetErrorDetail().GetMessage(); !strings.HasPrefix(got, "Error adding/updating workload(s) bad: ") {
+	} else if got := ack.GetErrorDetail().GetMessage(); !strings.HasPrefix(got,
+		"Error adding/updating workload(s) bad: ") {
 		s.problems <- "the first answer says " + got
 	}
 	return nil
@@ -59,11 +62,14 @@ func (s *fakeIstiod) DeltaAggregatedResources(stream discoveryv3.AggregatedDisco
 // TestStream runs a Table behind a real client and server.
 func TestTableFollowsXDSStream(t *testing.T) {
 	resource := func(name, version string, value []byte) *discoveryv3.Resource {
-		return &discoveryv3.Resource{Name: name, Version: version, Resource: &anypb.Any{TypeUrl: xdsclient.TypeWorkload, Value: value}}
+		return &discoveryv3.Resource{
+			Name: name, Version: version, Resource: &anypb.Any{TypeUrl: xdsclient.TypeWorkload, Value: value},
+		}
 	}
 	server := &fakeIstiod{problems: make(chan string, 10)}
 	for i, uid := range []string{"a", "b"} {
-		server.workloads = append(server.workloads, resource(uid, "v1", encodeWorkload(t, map[string]any{"uid": uid, "addresses": [][]byte{{10, 0, 0, byte(i)}}})))
+		server.workloads = append(server.workloads, resource(uid, "v1",
+			encodeWorkload(t, map[string]any{"uid": uid, "addresses": [][]byte{{10, 0, 0, byte(i)}}})))
 	}
 	wanted := server.workloads
 	server.workloads = append([]*discoveryv3.Resource{resource("bad", "", []byte{0x0a, 99})}, server.workloads...)

@@ -34,13 +34,39 @@ func TestTableByAddr(t *testing.T) {
 		{"one", []*Workload{newWorkload("a", "10.0.0.1")}, "10.0.0.1", "a"},
 		{"IPv4 in IPv6 form", []*Workload{newWorkload("a", "10.0.0.1")}, "::ffff:10.0.0.1", "a"},
 		{"the second address", []*Workload{newWorkload("a", "10.0.0.1", "fd00::1")}, "fd00::1", "a"},
-		{"an address given anew", []*Workload{newWorkload("old", "10.0.0.1"), newWorkload("new", "10.0.0.1")}, "10.0.0.1", "new"},
+		{
+			"an address given anew", []*Workload{newWorkload("old", "10.0.0.1"), newWorkload("new", "10.0.0.1")},
+			"10.0.0.1", "new",
+		},
 		{"alone on its node's address", []*Workload{withHostNetwork(newWorkload("a", "10.0.0.1"))}, "10.0.0.1", "a"},
-		{"two on their node's address", []*Workload{withHostNetwork(newWorkload("a", "10.0.0.1")), withHostNetwork(newWorkload("b", "10.0.0.1"))}, "10.0.0.1", ""},
-		{"an own address goes first", []*Workload{newWorkload("a", "10.0.0.1"), withHostNetwork(newWorkload("b", "10.0.0.1")), withHostNetwork(newWorkload("c", "10.0.0.1"))}, "10.0.0.1", "a"},
-		{"a pod goes before what somebody has written", []*Workload{newWorkload("c//Pod/default/a", "10.0.0.1"), newWorkload("c/networking.istio.io/WorkloadEntry/default/b", "10.0.0.1")}, "10.0.0.1", "c//Pod/default/a"},
-		{"also one on its node's address", []*Workload{withHostNetwork(newWorkload("c//Pod/default/a", "10.0.0.1")), newWorkload("c/networking.istio.io/WorkloadEntry/default/b", "10.0.0.1")}, "10.0.0.1", "c//Pod/default/a"},
-		{"our network goes first", []*Workload{inNetwork("ours", newWorkload("a", "10.0.0.1")), inNetwork("theirs", newWorkload("b", "10.0.0.1"))}, "10.0.0.1", "a"},
+		{
+			"two on their node's address", []*Workload{
+				withHostNetwork(newWorkload("a", "10.0.0.1")), withHostNetwork(newWorkload("b", "10.0.0.1")),
+			}, "10.0.0.1", "",
+		},
+		{
+			"an own address goes first", []*Workload{
+				newWorkload("a", "10.0.0.1"), withHostNetwork(newWorkload("b", "10.0.0.1")),
+				withHostNetwork(newWorkload("c", "10.0.0.1")),
+			}, "10.0.0.1", "a",
+		},
+		{
+			"a pod goes before what somebody has written", []*Workload{
+				newWorkload("c//Pod/default/a", "10.0.0.1"),
+				newWorkload("c/networking.istio.io/WorkloadEntry/default/b", "10.0.0.1"),
+			}, "10.0.0.1", "c//Pod/default/a",
+		},
+		{
+			"also one on its node's address", []*Workload{
+				withHostNetwork(newWorkload("c//Pod/default/a", "10.0.0.1")),
+				newWorkload("c/networking.istio.io/WorkloadEntry/default/b", "10.0.0.1"),
+			}, "10.0.0.1", "c//Pod/default/a",
+		},
+		{
+			"our network goes first", []*Workload{
+				inNetwork("ours", newWorkload("a", "10.0.0.1")), inNetwork("theirs", newWorkload("b", "10.0.0.1")),
+			}, "10.0.0.1", "a",
+		},
 		{"another network alone", []*Workload{inNetwork("theirs", newWorkload("b", "10.0.0.1"))}, "10.0.0.1", "b"},
 	} {
 		table := NewTable("ours")
@@ -57,7 +83,10 @@ func TestTableByAddr(t *testing.T) {
 
 func TestTableUpdate(t *testing.T) {
 	table := NewTable("")
-	table.Update([]*Workload{newWorkload("a", "10.0.0.1"), newWorkload("b", "10.0.0.2"), withHostNetwork(newWorkload("c", "10.0.0.9")), withHostNetwork(newWorkload("d", "10.0.0.9"))}, nil)
+	table.Update([]*Workload{
+		newWorkload("a", "10.0.0.1"), newWorkload("b", "10.0.0.2"), withHostNetwork(newWorkload("c", "10.0.0.9")),
+		withHostNetwork(newWorkload("d", "10.0.0.9")),
+	}, nil)
 	if table.Len() != 4 || table.ByAddr(mustAddr("10.0.0.9")) != nil {
 		t.Fatal("first update")
 	}
@@ -89,7 +118,8 @@ func TestTableApply(t *testing.T) {
 	for _, r := range rejected {
 		text = append(text, r.String())
 	}
-	want := "b: uid: is \"other\", which differs from the resource name\nc: field 1: truncated or malformed: unexpected EOF"
+	want := "b: uid: is \"other\", which differs from the resource name\nc: field 1: truncated or malformed: " +
+		"unexpected EOF"
 	if got := strings.Join(text, "\n"); got != want {
 		t.Errorf("rejected:\n%s\nwant:\n%s", got, want)
 	}
@@ -125,7 +155,8 @@ func TestTableReadsDuringUpdates(t *testing.T) {
 	}
 	for i := range 2000 {
 		uid := fmt.Sprint(i % 300)
-		table.Update([]*Workload{newWorkload(uid, fmt.Sprintf("10.0.%d.1", i%300/2))}, []string{fmt.Sprint((i + 7) % 300)})
+		table.Update([]*Workload{newWorkload(uid, fmt.Sprintf("10.0.%d.1", i%300/2))},
+			[]string{fmt.Sprint((i + 7) % 300)})
 	}
 	close(done)
 	readers.Wait()

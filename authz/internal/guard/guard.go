@@ -75,7 +75,10 @@ func decideDryRun(chain authz.Chain, requests []*authz.Request) Decision {
 	}
 	for _, r := range requests {
 		if v := chain.DecideAsEnforced(r); !v.Allowed {
-			out := Decision{Allowed: true, DryRun: true, Reason: reasontext.Explain(chain[v.Stage].Shadow.Why(r, maxExplainedClauses))}
+			out := Decision{
+				Allowed: true, DryRun: true,
+				Reason: reasontext.Explain(chain[v.Stage].Shadow.Why(r, maxExplainedClauses)),
+			}
 			if !v.Source.IsZero() {
 				out.Policy = v.Source.Namespace + "/" + v.Source.Name
 			}
@@ -118,7 +121,8 @@ func HasUnverifiedCert(state *tls.ConnectionState) bool {
 // Valid wants a SPIFFE ID: a trust domain and a path, without anything that has a second reading (SPIFFE-ID, section 2).
 func ValidateSPIFFEID(identity string) error {
 	u, err := url.Parse(identity)
-	if err != nil || u.Scheme != "spiffe" || u.Host == "" || u.User != nil || u.Port() != "" || strings.ContainsAny(identity, "%?# ") || strings.Contains(u.Path, "//") ||
+	if err != nil || u.Scheme != "spiffe" || u.Host == "" || u.User != nil || u.Port() != "" ||
+		strings.ContainsAny(identity, "%?# ") || strings.Contains(u.Path, "//") ||
 		slices.ContainsFunc(strings.Split(u.Path, "/"), func(s string) bool { return s == "." || s == ".." }) {
 		return fmt.Errorf("the client's identity %q is not a valid SPIFFE ID such as "+
 			"spiffe://cluster.local/ns/shop/sa/web", identity)

@@ -150,7 +150,8 @@ func TestGuidePrograms(t *testing.T) {
 		}
 	})
 	t.Run("interceptor", func(t *testing.T) {
-		conn, err := grpc.NewClient(startServer(t, dir, "interceptor"), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		conn, err := grpc.NewClient(startServer(t, dir, "interceptor"),
+			grpc.WithTransportCredentials(insecure.NewCredentials()))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -159,7 +160,8 @@ func TestGuidePrograms(t *testing.T) {
 		if _, err := client.Check(context.Background(), &healthpb.HealthCheckRequest{}); err != nil {
 			t.Error(err)
 		}
-		if _, err := client.List(context.Background(), &healthpb.HealthListRequest{}); status.Code(err) != codes.PermissionDenied {
+		if _, err := client.List(context.Background(),
+			&healthpb.HealthListRequest{}); status.Code(err) != codes.PermissionDenied {
 			t.Error(err)
 		}
 	})
@@ -177,7 +179,8 @@ func TestGuidePrograms(t *testing.T) {
 		writeFile(t, dir, "policies/cart.yaml", string(policy))
 	})
 	t.Run("test", func(t *testing.T) {
-		if out := runCommand(t, dir, "go", "test", "-v", "./table"); !strings.Contains(out, "--- PASS: TestPolicies/anonymous_clients_cannot") {
+		if out := runCommand(t, dir, "go", "test", "-v",
+			"./table"); !strings.Contains(out, "--- PASS: TestPolicies/anonymous_clients_cannot") {
 			t.Error(out)
 		}
 	})
@@ -195,7 +198,8 @@ func TestGuidePrograms(t *testing.T) {
 // Who imports authz gets neither gRPC nor net/http with it, and who guards HTTP no gRPC.
 func TestNoUnwantedDependencies(t *testing.T) {
 	for pkg, without := range map[string][]string{
-		"authz": {"google.golang.org/grpc", "net/http"}, "authz/policyfile": {"google.golang.org/grpc", "net/http"}, "authz/httpauthz": {"google.golang.org/grpc"},
+		"authz": {"google.golang.org/grpc", "net/http"}, "authz/policyfile": {"google.golang.org/grpc", "net/http"},
+		"authz/httpauthz": {"google.golang.org/grpc"},
 	} {
 		deps := "\n" + runCommand(t, "../../..", "go", "list", "-deps", fmt.Sprintf("./%s", pkg))
 		for _, unwanted := range without {

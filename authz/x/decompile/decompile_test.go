@@ -43,7 +43,10 @@ func loadIstioFixtures(t *testing.T) map[string][]istio.Policy {
 		var sources []manifest.Source
 		for _, doc := range strings.Split(text, "\n---\n") {
 			if !strings.Contains(doc, "kind: RequestAuthentication") {
-				sources = append(sources, manifest.Source{Name: filepath.Base(file), Data: []byte("apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n" + doc)})
+				sources = append(sources, manifest.Source{
+					Name: filepath.Base(file),
+					Data: []byte("apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n" + doc),
+				})
 			}
 		}
 		set, err := manifest.Read(sources, manifest.Options{})

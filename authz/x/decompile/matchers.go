@@ -191,7 +191,8 @@ func identityValues(m *matcherv3.StringMatcher) valueByKey {
 		}
 		out := valueByKey{}
 		if f := trustDomainPattern.FindStringSubmatch(expr); f != nil {
-			out["source.trustDomain"] = escapedCharPattern.ReplaceAllString(strings.ReplaceAll(f[1], "[^/]*", "*"), "$1")
+			out["source.trustDomain"] = escapedCharPattern.ReplaceAllString(strings.ReplaceAll(f[1], "[^/]*", "*"),
+				"$1")
 		}
 		if f := principalSuffixPattern.FindStringSubmatch(expr); f != nil {
 			out["source.principal"] = "*" + plain(f[1])
@@ -208,7 +209,8 @@ func requestPrincipalValues(ids []*rbacv3.Principal) valueByKey {
 	}
 	claim := func(p *rbacv3.Principal, name string) (*matcherv3.StringMatcher, bool) {
 		path := metadataPath(p.GetMetadata())
-		return p.GetMetadata().GetValue().GetStringMatch(), len(path) == 2 && path[1] == name && p.GetMetadata().GetFilter() == jwtFilter
+		return p.GetMetadata().GetValue().GetStringMatch(),
+			len(path) == 2 && path[1] == name && p.GetMetadata().GetFilter() == jwtFilter
 	}
 	issMatcher, okIss := claim(ids[0], "iss")
 	subMatcher, okSub := claim(ids[1], "sub")

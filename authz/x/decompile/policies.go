@@ -59,7 +59,8 @@ func decompileRuleSet(f Filter, rbac *rbacv3.RBAC, shadow bool) []Policy {
 		p := byName[key]
 		if p == nil {
 			p = &Policy{TCP: f.TCP, RBAC: map[string]*rbacv3.Policy{}}
-			p.Namespace, p.Name, p.Spec = source.Namespace, source.Name, &securityv1beta1.AuthorizationPolicy{Action: policyAction(rbac.GetAction())}
+			p.Namespace, p.Name, p.Spec = source.Namespace, source.Name,
+				&securityv1beta1.AuthorizationPolicy{Action: policyAction(rbac.GetAction())}
 			if !ok {
 				p.Problem = "its name does not follow istiod's naming scheme"
 			}
@@ -69,7 +70,9 @@ func decompileRuleSet(f Filter, rbac *rbacv3.RBAC, shadow bool) []Policy {
 		bad := strings.HasSuffix(name, "-deny-due-to-bad-CUSTOM-action")
 		if f.Custom && shadow || bad || source.Provider != "" {
 			p.Spec.Action = securityv1beta1.AuthorizationPolicy_CUSTOM
-			p.Spec.ActionDetail = &securityv1beta1.AuthorizationPolicy_Provider{Provider: &securityv1beta1.AuthorizationPolicy_ExtensionProvider{Name: source.Provider}}
+			p.Spec.ActionDetail = &securityv1beta1.AuthorizationPolicy_Provider{
+				Provider: &securityv1beta1.AuthorizationPolicy_ExtensionProvider{Name: source.Provider},
+			}
 			if source.Provider == "" {
 				p.Problem = "the RBAC configuration does not name its extension provider"
 			}
@@ -130,7 +133,8 @@ func (p *Policy) recoverRules() string {
 
 // isNever knows what istiod makes of a policy without rules.
 func isNeverMatchRule(r *rbacv3.Policy) bool {
-	return len(r.GetPermissions()) == 1 && r.GetPermissions()[0].GetNotRule().GetAny() && len(r.GetPrincipals()) == 1 && r.GetPrincipals()[0].GetNotId().GetAny()
+	return len(r.GetPermissions()) == 1 && r.GetPermissions()[0].GetNotRule().GetAny() && len(r.GetPrincipals()) == 1 &&
+		r.GetPrincipals()[0].GetNotId().GetAny()
 }
 
 // check converts the policy and compares.
@@ -151,11 +155,16 @@ var istiodVersions = []istio.Version{istio.Newest, istio.V127, istio.V124}
 func (p *Policy) verifyWithVersion(v istio.Version) string {
 	const name = "waypoint"
 	probe := istio.Policy{Namespace: p.Namespace, Name: p.Name, Annotations: p.Annotations, Spec: proto.CloneOf(p.Spec)}
-	probe.Spec.TargetRefs = []*typev1beta1.PolicyTargetReference{{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: name}}
+	probe.Spec.TargetRefs = []*typev1beta1.PolicyTargetReference{
+		{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: name},
+	}
 	rules, err := istio.Compile([]istio.Policy{probe}, istio.Target{
-		Version: v, Gateway: istio.Object{Namespace: p.Namespace, Name: name}, TCP: p.TCP, Providers: []*meshconfig.MeshConfig_ExtensionProvider{{
+		Version: v, Gateway: istio.Object{Namespace: p.Namespace, Name: name}, TCP: p.TCP,
+		Providers: []*meshconfig.MeshConfig_ExtensionProvider{{
 			Name: p.Spec.GetProvider().GetName(), Provider: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
-				EnvoyExtAuthzGrpc: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{Service: "provider.local", Port: 80},
+				EnvoyExtAuthzGrpc: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{
+					Service: "provider.local", Port: 80,
+				},
 			},
 		}},
 	})

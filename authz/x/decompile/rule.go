@@ -27,7 +27,10 @@ func (i *conjunct) equal(j *conjunct) bool {
 // slots are the fields of an operation or of a source by the key of the condition that asks the same, in istiod's order.
 var (
 	operationFieldKeys = []string{keyHost, keyMethod, keyPath, keyPort}
-	sourceFieldKeys    = []string{"source.principal", "request.auth.principal", "source.serviceAccount", "source.trustDomain", "source.namespace", "remote.ip", "source.ip"}
+	sourceFieldKeys    = []string{
+		"source.principal", "request.auth.principal", "source.serviceAccount", "source.trustDomain", "source.namespace",
+		"remote.ip", "source.ip",
+	}
 )
 
 // rule reads a rule, without knowing yet whether the same RBAC would be made of it.
@@ -105,7 +108,8 @@ func parsePermission(p *rbacv3.Permission) (conjunct, bool, error) {
 			path := metadataPath(m)
 			for _, v := range many.GetValueMatchers() {
 				value, ok := metadataValuePattern(v)
-				all = append(all, singleValue("experimental."+m.GetFilter()+"["+path[0]+"]", value, ok && len(path) == 1 && !m.GetInvert()))
+				all = append(all, singleValue("experimental."+m.GetFilter()+"["+path[0]+"]", value,
+					ok && len(path) == 1 && !m.GetInvert()))
 			}
 			continue
 		}
@@ -182,7 +186,9 @@ func mergeValues(all []valueByKey, not bool) (conjunct, bool, error) {
 // place tells what of the alternatives was written in `to` or `from`, and what in `when`: conditions are appended to every
 // alternative. The fewest conditions are taken that leave the rest in the order of the slots. No alternatives are returned
 // for a rule without `to` or `from`.
-func splitFieldsAndConditions(alternatives [][]conjunct, slots []string) (fields []map[string]conjunct, when []conjunct, err error) {
+func splitFieldsAndConditions(
+	alternatives [][]conjunct, slots []string,
+) (fields []map[string]conjunct, when []conjunct, err error) {
 	if len(alternatives) == 0 {
 		return nil, nil, errors.New("none")
 	}

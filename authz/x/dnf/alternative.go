@@ -54,15 +54,22 @@ func Expand(policies []istio.Policy) []Alternative {
 		for j, rule := range policies[i].Spec.GetRules() {
 			for _, from := range entryIndexes(len(rule.GetFrom())) {
 				for _, to := range entryIndexes(len(rule.GetTo())) {
-					a := Alternative{PolicyIndex: i, RuleIndex: j, FromIndex: from, ToIndex: to, policy: &policies[i], rule: &securityv1beta1.Rule{When: rule.GetWhen()}}
+					a := Alternative{
+						PolicyIndex: i, RuleIndex: j, FromIndex: from, ToIndex: to, policy: &policies[i],
+						rule: &securityv1beta1.Rule{When: rule.GetWhen()},
+					}
 					at := fmt.Sprintf("spec.rules[%d]", j)
 					if from >= 0 {
 						a.rule.From = rule.GetFrom()[from : from+1]
-						a.Constraints = append(a.Constraints, SourceConstraints(fmt.Sprintf("%s.from[%d].source", at, from), rule.GetFrom()[from].GetSource())...)
+						a.Constraints = append(a.Constraints,
+							SourceConstraints(fmt.Sprintf("%s.from[%d].source", at, from),
+								rule.GetFrom()[from].GetSource())...)
 					}
 					if to >= 0 {
 						a.rule.To = rule.GetTo()[to : to+1]
-						a.Constraints = append(a.Constraints, OperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, to), rule.GetTo()[to].GetOperation())...)
+						a.Constraints = append(a.Constraints,
+							OperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, to),
+								rule.GetTo()[to].GetOperation())...)
 					}
 					a.Constraints = append(a.Constraints, ConditionConstraints(at, rule.GetWhen())...)
 					out = append(out, a)
@@ -143,7 +150,9 @@ func (a *Alternative) Matcher(t istio.Target) (Matcher, error) {
 }
 
 // matcher compiles a rule as the only one of a policy that applies to the target. Every action but ALLOW matches as DENY does.
-func compileRule(namespace string, rule *securityv1beta1.Rule, action securityv1beta1.AuthorizationPolicy_Action, t istio.Target) (Matcher, error) {
+func compileRule(
+	namespace string, rule *securityv1beta1.Rule, action securityv1beta1.AuthorizationPolicy_Action, t istio.Target,
+) (Matcher, error) {
 	const name = "alternative"
 	if action != securityv1beta1.AuthorizationPolicy_ALLOW {
 		action = securityv1beta1.AuthorizationPolicy_DENY

@@ -45,12 +45,17 @@ func ExampleOf() {
 // Whichever way an attribute is written, it is one dimension.
 func TestDimensionOfConditionKeys(t *testing.T) {
 	for key, want := range map[string]string{
-		"source.principal": "source", "source.namespace": "source", "source.serviceAccount": "source", "source.trustDomain": "source",
-		"source.ip": "source IP", "remote.ip": "remote IP", "destination.ip": "destination IP", "destination.port": "port", "connection.sni": "server name",
+		"source.principal": "source", "source.namespace": "source", "source.serviceAccount": "source",
+		"source.trustDomain": "source",
+		"source.ip":          "source IP", "remote.ip": "remote IP", "destination.ip": "destination IP",
+		"destination.port": "port", "connection.sni": "server name",
 		"request.auth.principal": "token", "request.auth.claims[iss]": "token", "request.auth.claims[sub]": "token",
-		"request.auth.audiences": "claim aud", "request.auth.claims[aud]": "claim aud", "request.auth.presenter": "claim azp", "request.auth.claims[a][b]": "claim a.b",
-		"request.headers[:path]": "path", "request.headers[Host]": "host", "request.headers[:method]": "method", "request.headers[X-A]": "header x-a",
-		"experimental.envoy.filters.http.x[k]": "metadata envoy.filters.http.x[k]", "request.time": "unknown request.time",
+		"request.auth.audiences": "claim aud", "request.auth.claims[aud]": "claim aud",
+		"request.auth.presenter": "claim azp", "request.auth.claims[a][b]": "claim a.b",
+		"request.headers[:path]": "path", "request.headers[Host]": "host", "request.headers[:method]": "method",
+		"request.headers[X-A]":                 "header x-a",
+		"experimental.envoy.filters.http.x[k]": "metadata envoy.filters.http.x[k]",
+		"request.time":                         "unknown request.time",
 	} {
 		if got := dnf.DimensionOf(key).String(); got != want {
 			t.Errorf("%s: %s, want %s", key, got, want)
@@ -67,7 +72,9 @@ func TestUnknownAddressMatchesOnlyDeny(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for action, want := range map[securityv1beta1.AuthorizationPolicy_Action]bool{securityv1beta1.AuthorizationPolicy_ALLOW: false, securityv1beta1.AuthorizationPolicy_DENY: true} {
+	for action, want := range map[securityv1beta1.AuthorizationPolicy_Action]bool{
+		securityv1beta1.AuthorizationPolicy_ALLOW: false, securityv1beta1.AuthorizationPolicy_DENY: true,
+	} {
 		spec.Action = action
 		all := dnf.Expand([]istio.Policy{{Namespace: "shop", Name: "p", Spec: spec}})
 		m, err := all[0].Matcher(istio.Target{})

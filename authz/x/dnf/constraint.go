@@ -50,10 +50,12 @@ var (
 	sourceFields = []fieldPair{
 		{"principals", "notPrincipals", Source}, {"requestPrincipals", "notRequestPrincipals", Token},
 		{"namespaces", "notNamespaces", Source}, {"serviceAccounts", "notServiceAccounts", Source},
-		{"trustDomains", "notTrustDomains", Source}, {"ipBlocks", "notIpBlocks", SourceIP}, {"remoteIpBlocks", "notRemoteIpBlocks", RemoteIP},
+		{"trustDomains", "notTrustDomains", Source}, {"ipBlocks", "notIpBlocks", SourceIP},
+		{"remoteIpBlocks", "notRemoteIpBlocks", RemoteIP},
 	}
 	operationFields = []fieldPair{
-		{"hosts", "notHosts", Host}, {"methods", "notMethods", Method}, {"paths", "notPaths", Path}, {"ports", "notPorts", Port},
+		{"hosts", "notHosts", Host}, {"methods", "notMethods", Method}, {"paths", "notPaths", Path},
+		{"ports", "notPorts", Port},
 	}
 )
 
@@ -78,8 +80,9 @@ func ConditionConstraints(at string, when []*securityv1beta1.Condition) []Constr
 	for i, c := range when {
 		d := DimensionOf(c.GetKey())
 		out = append(out, Constraint{
-			Name: c.GetKey(), Dimension: d, HTTPOnly: d.IsHTTPOnly(), Values: c.GetValues(), NotValues: c.GetNotValues(),
-			Field: fmt.Sprintf("%s.when[%d].values", at, i), NotField: fmt.Sprintf("%s.when[%d].notValues", at, i),
+			Name: c.GetKey(), Dimension: d, HTTPOnly: d.IsHTTPOnly(), Values: c.GetValues(),
+			NotValues: c.GetNotValues(),
+			Field:     fmt.Sprintf("%s.when[%d].values", at, i), NotField: fmt.Sprintf("%s.when[%d].notValues", at, i),
 		})
 	}
 	return out
@@ -123,7 +126,8 @@ func DimensionOf(key string) Dimension {
 	name, sub, _ := strings.Cut(key, "[")
 	sub = strings.TrimSuffix(sub, "]")
 	switch {
-	case key == "source.principal", key == "source.namespace", key == "source.serviceAccount", key == "source.trustDomain":
+	case key == "source.principal", key == "source.namespace", key == "source.serviceAccount",
+		key == "source.trustDomain":
 		return Dimension{Kind: Source}
 	case key == "source.ip":
 		return Dimension{Kind: SourceIP}
@@ -173,7 +177,8 @@ func Compile(tests []Constraint, namespace string, t istio.Target) (Matcher, err
 			rule.To = []*securityv1beta1.Rule_To{{Operation: operation}}
 			setFieldPair(operation.ProtoReflect(), p, test)
 		} else {
-			rule.When = append(rule.When, &securityv1beta1.Condition{Key: test.Name, Values: test.Values, NotValues: test.NotValues})
+			rule.When = append(rule.When,
+				&securityv1beta1.Condition{Key: test.Name, Values: test.Values, NotValues: test.NotValues})
 		}
 	}
 	return compileRule(namespace, rule, securityv1beta1.AuthorizationPolicy_ALLOW, t)

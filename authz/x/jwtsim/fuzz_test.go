@@ -11,10 +11,18 @@ import (
 
 // FuzzToken: whatever stands in the place of a token's payload is refused with a status, or gives claims; it never does both.
 func FuzzToken(f *testing.F) {
-	for _, s := range []string{`{"iss":"a","sub":"b","aud":["c"],"exp":1,"scope":"a b"}`, `{"exp":1e400}`, `{"exp":-1e300,"nbf":"x"}`, `[]`, `null`, `{} {}`, `{"aud":{}}`} {
+	for _, s := range []string{
+		`{"iss":"a","sub":"b","aud":["c"],"exp":1,"scope":"a b"}`, `{"exp":1e400}`, `{"exp":-1e300,"nbf":"x"}`, `[]`,
+		`null`, `{} {}`, `{"aud":{}}`,
+	} {
 		f.Add(s)
 	}
-	rules := []jwtsim.Rule{{Origin: "RequestAuthentication a/b jwtRules[0]", Issuer: "a", Audiences: []string{"https://c/"}, SpaceDelimitedClaims: []string{"roles"}}}
+	rules := []jwtsim.Rule{
+		{
+			Origin: "RequestAuthentication a/b jwtRules[0]", Issuer: "a", Audiences: []string{"https://c/"},
+			SpaceDelimitedClaims: []string{"roles"},
+		},
+	}
 	head := "eyJ" + base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`))[3:]
 	f.Fuzz(func(t *testing.T, payload string) {
 		tok, err := jwtsim.Read(head + "." + base64.RawURLEncoding.EncodeToString([]byte(payload)) + ".x")

@@ -35,7 +35,8 @@ type Token struct {
 // Read takes claims as JSON, a token, or the name of a file with either.
 func Read(text string) (*Token, error) {
 	text = strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(text), "\ufeff"))
-	if bare := strings.Trim(text[len(bearerPrefixPattern.FindString(text)):], `"' `); bearerPrefixPattern.MatchString(text) || looksLikeToken(bare) { // copied with its header, or out of JSON
+	if bare := strings.Trim(text[len(bearerPrefixPattern.FindString(text)):],
+		`"' `); bearerPrefixPattern.MatchString(text) || looksLikeToken(bare) { // copied with its header, or out of JSON
 		text = bare
 	}
 	switch {
@@ -57,7 +58,8 @@ func Read(text string) (*Token, error) {
 		return nil, fmt.Errorf("--jwt: %s: %w", text, err)
 	}
 	content := strings.TrimSpace(string(data))
-	if plain := strings.Trim(content[len(bearerPrefixPattern.FindString(content)):], `"' `); !strings.HasPrefix(plain, "{") && !looksLikeToken(plain) {
+	if plain := strings.Trim(content[len(bearerPrefixPattern.FindString(content)):],
+		`"' `); !strings.HasPrefix(plain, "{") && !looksLikeToken(plain) {
 		return nil, fmt.Errorf("--jwt: %s does not contain JSON claims or a JWT", text)
 	}
 	return Read(content)
@@ -115,10 +117,13 @@ func Authenticate(t *Token, rules []Rule, now time.Time) (claims map[string]any,
 	if len(rules) > 0 {
 		rule, known := RuleForIssuer(rules, claims["iss"])
 		if !known {
-			return nil, 401, fmt.Sprintf("no RequestAuthentication accepts the token's issuer %s; accepted issuers are %s", FormatClaim(claims["iss"]), formatIssuers(rules))
+			return nil, 401,
+				fmt.Sprintf("no RequestAuthentication accepts the token's issuer %s; accepted issuers are %s",
+					FormatClaim(claims["iss"]), formatIssuers(rules))
 		}
 		if !rule.acceptsAudience(claims["aud"]) {
-			return nil, 403, fmt.Sprintf("the token's audience %s is not accepted by %s (accepted audiences: %s)", FormatClaim(claims["aud"]), rule.Origin, strings.Join(rule.Audiences, ", "))
+			return nil, 403, fmt.Sprintf("the token's audience %s is not accepted by %s (accepted audiences: %s)",
+				FormatClaim(claims["aud"]), rule.Origin, strings.Join(rule.Audiences, ", "))
 		}
 	}
 	if when, ok := claims["exp"].(float64); ok && now.After(unixTime(when).Add(maxClockSkew)) {
@@ -129,7 +134,8 @@ func Authenticate(t *Token, rules []Rule, now time.Time) (claims map[string]any,
 	}
 	for i := range rules {
 		if r := &rules[i]; r.Required && !r.isSatisfiedBy(claims) {
-			return nil, 401, fmt.Sprintf("%s requires %s, but the request's token is from issuer %s", r.Origin, r.describeToken(), FormatClaim(claims["iss"]))
+			return nil, 401, fmt.Sprintf("%s requires %s, but the request's token is from issuer %s", r.Origin,
+				r.describeToken(), FormatClaim(claims["iss"]))
 		}
 	}
 	return splitSpaceDelimitedClaims(claims, rules), 0, ""
@@ -148,7 +154,9 @@ func MissingTokenReason(q *query.Query, rules []Rule) string {
 // isPreflight knows a browser's question whether it may send a request from another origin (CORS).
 func isCORSPreflight(q *query.Query) bool {
 	has := func(name string) bool {
-		return slices.ContainsFunc(q.Headers, func(h query.Header) bool { return strings.EqualFold(h.Name, name) && h.Value != "" })
+		return slices.ContainsFunc(q.Headers, func(h query.Header) bool {
+			return strings.EqualFold(h.Name, name) && h.Value != ""
+		})
 	}
 	return q.Method == "OPTIONS" && has("origin") && has("access-control-request-method")
 }
@@ -197,9 +205,10 @@ func RulesFor(set *manifest.Set, target *manifest.Target) []Rule {
 		for j, r := range a.Spec.GetJwtRules() {
 			out = append(out, Rule{
 				Origin: fmt.Sprintf("RequestAuthentication %s/%s jwtRules[%d]", a.Namespace, a.Name, j),
-				Issuer: r.GetIssuer(), Audiences: r.GetAudiences(), SpaceDelimitedClaims: r.GetSpaceDelimitedClaims(), CopiesClaimToHeader: len(r.GetOutputClaimToHeaders()) > 0,
-				Required:  r.GetPresence() == securityv1beta1.JWTRule_REQUIRED,
-				locations: locationsOf(r),
+				Issuer: r.GetIssuer(), Audiences: r.GetAudiences(), SpaceDelimitedClaims: r.GetSpaceDelimitedClaims(),
+				CopiesClaimToHeader: len(r.GetOutputClaimToHeaders()) > 0,
+				Required:            r.GetPresence() == securityv1beta1.JWTRule_REQUIRED,
+				locations:           locationsOf(r),
 			})
 		}
 	}
@@ -242,7 +251,9 @@ func (r *Rule) acceptsAudience(aud any) bool {
 	}
 	return slices.ContainsFunc(list, func(one any) bool {
 		text, ok := one.(string)
-		return ok && slices.ContainsFunc(r.Audiences, func(want string) bool { return normalizeAudience(want) == normalizeAudience(text) })
+		return ok && slices.ContainsFunc(r.Audiences, func(want string) bool {
+			return normalizeAudience(want) == normalizeAudience(text)
+		})
 	})
 }
 

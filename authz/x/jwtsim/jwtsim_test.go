@@ -11,7 +11,12 @@ import (
 // What Envoy's JWT filter does with a token, apart from its signature.
 func TestAuthenticate(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
-	rules := []jwtsim.Rule{{Origin: "a", Issuer: "https://a", Audiences: []string{"https://shop/"}, SpaceDelimitedClaims: []string{"roles"}}, {Origin: "b", Issuer: "https://b"}}
+	rules := []jwtsim.Rule{
+		{
+			Origin: "a", Issuer: "https://a", Audiences: []string{"https://shop/"},
+			SpaceDelimitedClaims: []string{"roles"},
+		}, {Origin: "b", Issuer: "https://b"},
+	}
 	for _, c := range []struct {
 		claims map[string]any
 		status int
@@ -28,11 +33,14 @@ func TestAuthenticate(t *testing.T) {
 		{map[string]any{"iss": "https://b", "nbf": 1_800_000_059.0}, 0},
 		{map[string]any{"iss": "https://b", "nbf": 1_800_000_061.0}, 401},
 	} {
-		if _, status, reason := jwtsim.Authenticate(&jwtsim.Token{Claims: c.claims}, rules, now); status != c.status || (reason == "") != (status == 0) {
+		if _, status, reason := jwtsim.Authenticate(&jwtsim.Token{Claims: c.claims}, rules, now); status != c.status ||
+			(reason == "") != (status == 0) {
 			t.Errorf("%v: %d %s, want %d", c.claims, status, reason, c.status)
 		}
 	}
-	claims, _, _ := jwtsim.Authenticate(&jwtsim.Token{Claims: map[string]any{"iss": "https://a", "aud": "shop", "scope": "x y", "roles": "z", "other": "x y"}}, rules, now)
+	claims, _, _ := jwtsim.Authenticate(&jwtsim.Token{
+		Claims: map[string]any{"iss": "https://a", "aud": "shop", "scope": "x y", "roles": "z", "other": "x y"},
+	}, rules, now)
 	if got := fmt.Sprintf("%v %v %v", claims["scope"], claims["roles"], claims["other"]); got != "[x y] [z] x y" {
 		t.Errorf("lists with spaces between: %s", got)
 	}

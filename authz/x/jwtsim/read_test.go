@@ -15,7 +15,10 @@ func TestReadAcceptsPastedTokens(t *testing.T) {
 	for _, unit := range utf16.Encode([]rune("Bearer " + plain + "\r\n")) {
 		utf16le = binary.LittleEndian.AppendUint16(utf16le, unit)
 	}
-	for _, text := range []string{plain, `"` + plain + `"`, "Bearer " + plain, "bearer  " + plain, "Authorization: Bearer " + plain, `"Bearer ` + plain + `"`, "\ufeff" + plain + "\n", "\ufeffBearer " + plain, string(utf16le)} {
+	for _, text := range []string{
+		plain, `"` + plain + `"`, "Bearer " + plain, "bearer  " + plain, "Authorization: Bearer " + plain,
+		`"Bearer ` + plain + `"`, "\ufeff" + plain + "\n", "\ufeffBearer " + plain, string(utf16le),
+	} {
 		file := filepath.Join(t.TempDir(), "token")
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

@@ -24,7 +24,8 @@ func TestCoverIndexFindsAllCoveringRules(t *testing.T) {
 	var policies []*policy
 	for i := range 300 {
 		s := &securityv1beta1.Source{
-			Principals:     pick("*", "cluster.local/ns/web/sa/a", "cluster.local/ns/web/*", "old/ns/web/sa/a", "*/sa/a", "cluster.local/*", "odd"),
+			Principals: pick("*", "cluster.local/ns/web/sa/a", "cluster.local/ns/web/*", "old/ns/web/sa/a",
+				"*/sa/a", "cluster.local/*", "odd"),
 			Namespaces:     pick("web", "api", "we*", "*"),
 			NotNamespaces:  pick("web"),
 			IpBlocks:       pick("10.0.0.0/8", "10.1.0.0/16"),
@@ -34,14 +35,23 @@ func TestCoverIndexFindsAllCoveringRules(t *testing.T) {
 			s.ServiceAccounts = pick("web/a", "a")
 		}
 		o := &securityv1beta1.Operation{
-			Methods: pick("GET", "get", "POST", "*"), Hosts: pick("a.example", "A.example", "*.example"), Ports: pick("80", "81"),
-			Paths: pick("/", "/a", "/a/", "/a/*", "/a*", "/a/b", "/a/b/*", "*", "*.html", "/a/x.html", "/{*}", "/a/{*}", "/a/{**}", "a/b", ""), NotPaths: pick("/a/b"),
+			Methods: pick("GET", "get", "POST", "*"), Hosts: pick("a.example", "A.example", "*.example"),
+			Ports: pick("80", "81"),
+			Paths: pick("/", "/a", "/a/", "/a/*", "/a*", "/a/b", "/a/b/*", "*", "*.html", "/a/x.html", "/{*}", "/a/{*}",
+				"/a/{**}", "a/b", ""), NotPaths: pick("/a/b"),
 		}
-		rule := &securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{{Source: s}}, To: []*securityv1beta1.Rule_To{{Operation: o}}}
+		rule := &securityv1beta1.Rule{
+			From: []*securityv1beta1.Rule_From{{Source: s}}, To: []*securityv1beta1.Rule_To{{Operation: o}},
+		}
 		if i%3 == 0 {
-			rule.When = []*securityv1beta1.Condition{{Key: "request.auth.claims[role]", Values: pick("admin", "user", "*")}}
+			rule.When = []*securityv1beta1.Condition{
+				{Key: "request.auth.claims[role]", Values: pick("admin", "user", "*")},
+			}
 		}
-		one := istio.Policy{Namespace: []string{"web", "api"}[i%2], Name: "p", Spec: &securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{rule}}}
+		one := istio.Policy{
+			Namespace: []string{"web", "api"}[i%2], Name: "p",
+			Spec: &securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{rule}},
+		}
 		policies = append(policies, &policy{inputOrder: i, alternatives: dnf.Expand([]istio.Policy{one})})
 	}
 	c := newCoverIndex(policies)

@@ -84,7 +84,8 @@ func (l *linter) verifyFixes() {
 			}
 			lone := Edit{strings.Replace(o.Field, strconv.Itoa(rule), "0", 1), o.Values}
 			after := lone.apply(before)
-			ok = after != nil && resolvesFinding(f.Rule, was[at], l.countFindingsInIsolation(o.policy, after)) && l.changesOnlyEditedValue(o, before, after)
+			ok = after != nil && resolvesFinding(f.Rule, was[at], l.countFindingsInIsolation(o.policy, after)) &&
+				l.changesOnlyEditedValue(o, before, after)
 		}
 		if ok {
 			f.Fix, f.Hint, f.Edit = o.String(), "", &o.Edit
@@ -145,7 +146,10 @@ func (l *linter) changesOnlyEditedValue(o *proposedEdit, before, after *security
 		p.Spec = retargetToService(s, object.Name)
 		chain, err := compileChain(p, target)
 		if err != nil && i == 0 { // istiod refuses it, so that nobody was enforcing it
-			p.Spec = retargetToService(&securityv1beta1.AuthorizationPolicy{Action: s.GetAction(), ActionDetail: s.GetActionDetail(), Rules: []*securityv1beta1.Rule{neverMatchingRule}}, object.Name)
+			p.Spec = retargetToService(&securityv1beta1.AuthorizationPolicy{
+				Action: s.GetAction(), ActionDetail: s.GetActionDetail(),
+				Rules: []*securityv1beta1.Rule{neverMatchingRule},
+			}, object.Name)
 			chain, err = compileChain(p, target)
 		}
 		if err != nil {
@@ -157,7 +161,9 @@ func (l *linter) changesOnlyEditedValue(o *proposedEdit, before, after *security
 	if !ok {
 		return false
 	}
-	found, err := witness.Generate(both, witness.Options{Target: target, PathOptions: l.pathOptions, Limit: quickSampleSize * 5})
+	found, err := witness.Generate(both, witness.Options{
+		Target: target, PathOptions: l.pathOptions, Limit: quickSampleSize * 5,
+	})
 	if err != nil {
 		return false
 	}
@@ -182,7 +188,11 @@ func compileChain(p istio.Policy, t istio.Target) (authz.Chain, error) {
 }
 
 // nobody is a rule that matches no request.
-var neverMatchingRule = &securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{{Source: &securityv1beta1.Source{Principals: []string{"nobody.invalid/ns/nobody/sa/nobody"}}}}}
+var neverMatchingRule = &securityv1beta1.Rule{
+	From: []*securityv1beta1.Rule_From{
+		{Source: &securityv1beta1.Source{Principals: []string{"nobody.invalid/ns/nobody/sa/nobody"}}},
+	},
+}
 
 // changesNothing asks whether a rule makes any difference beside the policies that count with its own.
 func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
@@ -231,7 +241,9 @@ func (l *linter) valueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok 
 
 // forService makes a policy one for a Service, where everything that it says is enforced.
 func retargetToService(s *securityv1beta1.AuthorizationPolicy, name string) *securityv1beta1.AuthorizationPolicy {
-	return &securityv1beta1.AuthorizationPolicy{Action: s.GetAction(), ActionDetail: s.GetActionDetail(), Rules: s.GetRules(), TargetRefs: serviceRefs(name)}
+	return &securityv1beta1.AuthorizationPolicy{
+		Action: s.GetAction(), ActionDetail: s.GetActionDetail(), Rules: s.GetRules(), TargetRefs: serviceRefs(name),
+	}
 }
 
 func serviceRefs(name string) []*typev1beta1.PolicyTargetReference {
@@ -249,7 +261,8 @@ func parseRuleIndex(field string) (int, bool) {
 // onlyRule leaves one rule of a policy.
 func isolateRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1.AuthorizationPolicy {
 	return &securityv1beta1.AuthorizationPolicy{
-		Selector: s.GetSelector(), TargetRefs: s.GetTargetRefs(), TargetRef: s.GetTargetRef(), Action: s.GetAction(), ActionDetail: s.GetActionDetail(), Rules: s.GetRules()[i : i+1],
+		Selector: s.GetSelector(), TargetRefs: s.GetTargetRefs(), TargetRef: s.GetTargetRef(), Action: s.GetAction(),
+		ActionDetail: s.GetActionDetail(), Rules: s.GetRules()[i : i+1],
 	}
 }
 

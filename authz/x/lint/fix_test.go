@@ -46,14 +46,17 @@ func TestFixesResolveFindings(t *testing.T) {
 				t.Errorf("%s: the fix %q does not help against\n%v", file, f.Fix, f)
 			}
 			for _, g := range after {
-				if g.Severity != lint.Info && !slices.ContainsFunc(found, func(b lint.Finding) bool { return b.Rule == g.Rule && b.Object == g.Object }) {
+				if g.Severity != lint.Info && !slices.ContainsFunc(found, func(b lint.Finding) bool {
+					return b.Rule == g.Rule && b.Object == g.Object
+				}) {
 					t.Errorf("%s: after the fix %q of\n%v\nthere is\n%v", file, f.Fix, f, g)
 				}
 			}
 			changes := diffDecisions(t, text, fixed)
 			name := strings.TrimPrefix(f.Object, "AuthorizationPolicy ")
 			for _, c := range changes {
-				if strings.HasPrefix(f.Fix, "remove") || !strings.Contains(c.Before.DecidedBy+c.After.DecidedBy, name) && !strings.Contains(c.Before.DecidedBy+c.After.DecidedBy, "no ALLOW policy") {
+				if strings.HasPrefix(f.Fix, "remove") || !strings.Contains(c.Before.DecidedBy+c.After.DecidedBy,
+					name) && !strings.Contains(c.Before.DecidedBy+c.After.DecidedBy, "no ALLOW policy") {
 					t.Errorf("%s: the fix %q of\n%v\nchanges %v", file, f.Fix, f, c)
 				}
 			}
@@ -88,7 +91,8 @@ func applyEditToYAML(t *testing.T, text string, f lint.Finding) string {
 			continue
 		}
 		meta, _ := object["metadata"].(map[string]any)
-		if name := strings.TrimPrefix(f.Object, "AuthorizationPolicy "); object["kind"] == "AuthorizationPolicy" && meta["namespace"].(string)+"/"+meta["name"].(string) == name {
+		if name := strings.TrimPrefix(f.Object, "AuthorizationPolicy "); object["kind"] == "AuthorizationPolicy" &&
+			meta["namespace"].(string)+"/"+meta["name"].(string) == name {
 			replaceAtPath(t, object, splitFieldPath(f.Edit.Field), f.Edit.Values)
 			edited = true
 			b, err := yaml.Marshal(object)
@@ -151,7 +155,9 @@ func diffDecisions(t *testing.T, before, after string) []policydiff.Change {
 	var out []policydiff.Change
 	for _, o := range proxypath.Targets(sides[0].Set) {
 		for i := range sides {
-			sides[i].Options = proxypath.Options{TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(o)}, SkipNameCheck: true}
+			sides[i].Options = proxypath.Options{
+				TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(o)}, SkipNameCheck: true,
+			}
 		}
 		report, err := policydiff.Compare(sides[0], sides[1], policydiff.Options{Limit: 2000})
 		if err != nil {

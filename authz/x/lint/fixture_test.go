@@ -52,7 +52,8 @@ func runRuleFixture(t *testing.T, id, file, raw string) {
 			t.Errorf("a false alarm: %v", f)
 		}
 	}
-	got := prose + "-- bad --\n" + sections["bad"] + "-- findings --\n" + formatFindings(bad) + "-- good --\n" + sections["good"]
+	got := prose + "-- bad --\n" + sections["bad"] + "-- findings --\n" + formatFindings(bad) + "-- good --\n" +
+		sections["good"]
 	fixture.Check(t, file, raw, got)
 }
 
@@ -63,7 +64,8 @@ func TestAllRulesAreDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, r := range lint.Rules() {
-		if line := fmt.Sprintf("| `%s` | %s | %s |\n", r.ID, r.Severity, r.Summary); !strings.Contains(string(raw), line) {
+		if line := fmt.Sprintf("| `%s` | %s | %s |\n", r.ID, r.Severity,
+			r.Summary); !strings.Contains(string(raw), line) {
 			t.Errorf("docs/reference/policy-lint-rules.md does not have %s", line)
 		}
 	}
@@ -73,7 +75,8 @@ func TestAllRulesAreDocumented(t *testing.T) {
 func TestEveryPitfallHasRule(t *testing.T) {
 	otherwise := []string{"spiffe-prefix", "address-as-principal"} // principal-form
 	for _, id := range istio.TrapIDs() {
-		if !slices.ContainsFunc(lint.Rules(), func(r lint.Rule) bool { return r.ID == id }) && !slices.Contains(otherwise, id) {
+		if !slices.ContainsFunc(lint.Rules(), func(r lint.Rule) bool { return r.ID == id }) &&
+			!slices.Contains(otherwise, id) {
 			t.Errorf("trap %s is no rule", id)
 		}
 	}
@@ -83,7 +86,8 @@ func TestEveryPitfallHasRule(t *testing.T) {
 func TestGoodPolicies(t *testing.T) {
 	fixture.Run(t, "testdata/good/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.Parse(text)
-		got := prose + "-- policies --\n" + sections["policies"] + "-- findings --\n" + formatFindings(lintManifest(t, "good.yaml", sections["policies"]))
+		got := prose + "-- policies --\n" + sections["policies"] + "-- findings --\n" +
+			formatFindings(lintManifest(t, "good.yaml", sections["policies"]))
 		return got
 	})
 }
@@ -91,7 +95,8 @@ func TestGoodPolicies(t *testing.T) {
 func lintManifest(t *testing.T, name, text string) []lint.Finding {
 	t.Helper()
 	inFolder := strings.Contains(text, "$patch") // Patches are skipped only in directories.
-	set, err := manifest.Read([]manifest.Source{{Name: name, Data: []byte(text), FromDirectory: inFolder}}, manifest.Options{Repository: true})
+	set, err := manifest.Read([]manifest.Source{{Name: name, Data: []byte(text), FromDirectory: inFolder}},
+		manifest.Options{Repository: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,38 +29,46 @@ func (l *linter) checkPath(x fieldValue) {
 		if as, same := regexpToPatterns(v); same {
 			x.reportWithReplacement(l, "path-regex", text, as...)
 		} else if as != nil {
-			x.report(l, "path-regex", text, "the closest equivalent is "+strings.Join(as, " and ")+", but it does not match "+
-				"exactly the same paths: {*} matches any single segment")
+			x.report(l, "path-regex", text,
+				"the closest equivalent is "+strings.Join(as, " and ")+", but it does not match "+
+					"exactly the same paths: {*} matches any single segment")
 		} else {
 			x.report(l, "path-regex", text, "use a prefix (/api/*), a suffix (*.html) or a template (/api/{*}/items, "+
 				"/api/{**})")
 		}
 		return
 	case strings.ContainsAny(v, "{}") || strings.Contains(v, "/:") && pathVariablePattern.MatchString(v):
-		x.reportWithReplacement(l, "path-form", fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any "+
-			"number of segments), %s", v, x.consequence()), pathVariablePattern.ReplaceAllString(v, "/{*}"))
+		x.reportWithReplacement(l, "path-form",
+			fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any "+
+				"number of segments), %s", v, x.consequence()), pathVariablePattern.ReplaceAllString(v, "/{*}"))
 		return
 	case strings.Contains(v, "://"):
-		x.report(l, "path-form", fmt.Sprintf("%q is a full URL, not a path, %s", v, x.consequence()), "move the host to hosts, and "+
-			"keep only the path here")
+		x.report(l, "path-form", fmt.Sprintf("%q is a full URL, not a path, %s", v, x.consequence()),
+			"move the host to hosts, and "+
+				"keep only the path here")
 		return
 	case strings.ContainsAny(v, "?"):
-		x.report(l, "path-form", fmt.Sprintf("%q includes a query string, but paths are matched without it, %s", v, x.consequence()),
-			fmt.Sprintf("policies cannot match on the query string; %s matches this path with or without one", v[:strings.IndexByte(v, '?')]))
+		x.report(l, "path-form",
+			fmt.Sprintf("%q includes a query string, but paths are matched without it, %s", v, x.consequence()),
+			fmt.Sprintf("policies cannot match on the query string; %s matches this path with or without one",
+				v[:strings.IndexByte(v, '?')]))
 		return
 	case strings.Contains(v, "#"):
-		x.reportWithReplacement(l, "path-form", fmt.Sprintf("%q includes a fragment, which clients do not send, %s", v, x.consequence()), v[:strings.IndexByte(v, '#')])
+		x.reportWithReplacement(l, "path-form", fmt.Sprintf("%q includes a fragment, which clients do not send, %s", v,
+			x.consequence()), v[:strings.IndexByte(v, '#')])
 		return
 	case l.checkInnerWildcard(x):
 		return
 	case !strings.HasPrefix(v, "/") && !strings.HasPrefix(v, "*"):
-		x.reportWithReplacement(l, "path-form", fmt.Sprintf("%q does not start with a slash, %s", v, x.consequence()), "/"+v)
+		x.reportWithReplacement(l, "path-form",
+			fmt.Sprintf("%q does not start with a slash, %s", v, x.consequence()), "/"+v)
 		return
 	}
 	if l.checkPathNormalized(x) {
 		return
 	}
-	if base := strings.TrimSuffix(v, "*"); base != v && !x.negated && x.policy.isAllow() && len(base) > 1 && base[0] == '/' && !strings.ContainsAny(base[len(base)-1:], "/=-_.") {
+	if base := strings.TrimSuffix(v, "*"); base != v && !x.negated && x.policy.isAllow() && len(base) > 1 &&
+		base[0] == '/' && !strings.ContainsAny(base[len(base)-1:], "/=-_.") {
 		x.report(l, "path-prefix", fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end "+
 			"with a slash", v, base), fmt.Sprintf("to match only %s and the "+
 			"paths below it, use %s and %s/*", base, base, base))
@@ -121,7 +129,9 @@ func (l *linter) checkPathNormalized(x fieldValue) bool {
 	if ok && normal == literal {
 		return false
 	}
-	x.reportWithReplacement(l, "path-not-normal", fmt.Sprintf("%q does not occur in request paths after normalization (%s), %s", x.value, l.set.PathNormalization(), x.consequence()),
+	x.reportWithReplacement(l, "path-not-normal",
+		fmt.Sprintf("%q does not occur in request paths after normalization (%s), %s", x.value,
+			l.set.PathNormalization(), x.consequence()),
 		strings.Replace(x.value, literal, normal, 1)) // with its wildcards
 	return true
 }
@@ -130,11 +140,13 @@ func (l *linter) checkHost(x fieldValue) {
 	v := x.value
 	switch {
 	case strings.Contains(v, "://"), strings.Contains(v, "/"):
-		x.report(l, "host-form", fmt.Sprintf("%q is not a valid host: it must not include a scheme or path, %s", v, x.consequence()), "keep only the host here, and "+
+		x.report(l, "host-form", fmt.Sprintf("%q is not a valid host: it must not include a scheme or path, %s", v,
+			x.consequence()), "keep only the host here, and "+
 			"move the path to paths")
 	case l.checkInnerWildcard(x):
 	case len(v) > 1 && v[0] == '*' && v[1] != '.' && v[1] != ':' && v[1] != '-':
-		x.reportWithReplacement(l, "wide-host", fmt.Sprintf("%q also matches hosts in other domains, such as evil%s", v, v[1:]), v[1:], "*."+v[1:])
+		x.reportWithReplacement(l, "wide-host",
+			fmt.Sprintf("%q also matches hosts in other domains, such as evil%s", v, v[1:]), v[1:], "*."+v[1:])
 	}
 }
 
@@ -187,7 +199,8 @@ func (l *linter) checkHostPorts(p *policy, hosts []string, field string, not boo
 		return
 	}
 	severity := l.severity["host-port"]
-	if labels := p.Spec.GetSelector().GetMatchLabels(); p.isAllow() && !not && (p.targetsIngressGateway() || l.set.IsGateway(p.Namespace, labels)) {
+	if labels := p.Spec.GetSelector().GetMatchLabels(); p.isAllow() && !not &&
+		(p.targetsIngressGateway() || l.set.IsGateway(p.Namespace, labels)) {
 		return // A gateway's clients use the default ports, and a mismatch only denies.
 	}
 	text := "on ports other than 80 and 443, clients send a host such as %s:8080, which does not match %s, so "
@@ -204,15 +217,17 @@ func (l *linter) checkHostPorts(p *policy, hosts []string, field string, not boo
 	}
 	text = fmt.Sprintf(text, strings.TrimLeft(bare[0], "*."), quoteList(bare))
 	if i := slices.IndexFunc(bare, func(h string) bool { return strings.Contains(h, "*") }); i >= 0 { // a pattern has one star
-		l.reportWithSeverity(severity, p, "host-port", field, text, fmt.Sprintf("also list each host with the ports that "+
-			"clients use, such as %q", bare[i]+":8080"))
+		l.reportWithSeverity(severity, p, "host-port", field, text,
+			fmt.Sprintf("also list each host with the ports that "+
+				"clients use, such as %q", bare[i]+":8080"))
 		return
 	}
 	var with []string
 	for _, h := range bare {
 		with = append(with, h+":*")
 	}
-	l.proposeEdit(l.reportWithSeverity(severity, p, "host-port", field, text, "add "+quoteList(with)), p, field, with...)
+	l.proposeEdit(l.reportWithSeverity(severity, p, "host-port", field, text, "add "+quoteList(with)),
+		p, field, with...)
 }
 
 // spelling is another way of writing a path, that some server takes for the same.
@@ -228,7 +243,8 @@ func pathVariants(p string) []pathVariant {
 	}
 	out := []pathVariant{
 		{p + "/", "trailing slash"}, {head + "/" + last, "double slash"}, {head + "%2f" + last, "encoded slash"},
-		{head + "x/..%2f" + last, "dot segment with an encoded slash"}, {head + ";/" + last, "path parameter"}, {p + ";x", "trailing path parameter"},
+		{head + "x/..%2f" + last, "dot segment with an encoded slash"}, {head + ";/" + last, "path parameter"},
+		{p + ";x", "trailing path parameter"},
 		{head + flipped, "different case"},
 	}
 	if last != "" {
@@ -331,13 +347,17 @@ func (l *linter) checkHeaderName(p *policy, t dnf.Constraint) {
 	switch lower := strings.ToLower(header); {
 	case fields[lower] != "":
 		reason := map[string]string{
-			":method": "this is a pseudo-header", ":path": "this is a pseudo-header, and its value includes the query string",
-			":authority": "this is a pseudo-header, and it is matched case-sensitively", "host": "header values are matched " +
+			":method":    "this is a pseudo-header",
+			":path":      "this is a pseudo-header, and its value includes the query string",
+			":authority": "this is a pseudo-header, and it is matched case-sensitively",
+			"host": "header values are matched " +
 				"case-sensitively, but hostnames are case-insensitive",
 		}[lower]
-		l.report(p, "header-name", at, fmt.Sprintf("request.headers[%s]: %s", header, reason), "use to.operation."+fields[lower])
+		l.report(p, "header-name", at, fmt.Sprintf("request.headers[%s]: %s", header, reason),
+			"use to.operation."+fields[lower])
 	case !headerNamePattern.MatchString(header):
-		l.report(p, "header-name", at, fmt.Sprintf("%q is not a valid header name, %s", header, p.consequence()), "use only the name, as in "+
-			"request.headers[x-name]")
+		l.report(p, "header-name", at, fmt.Sprintf("%q is not a valid header name, %s", header, p.consequence()),
+			"use only the name, as in "+
+				"request.headers[x-name]")
 	}
 }

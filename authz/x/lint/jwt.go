@@ -39,14 +39,16 @@ func (l *linter) checkTokens() {
 		text := fmt.Sprintf("%s requires a RequestAuthentication for the same target, but the input has none. As a "+
 			"result, %s", t.Name, effect)
 		if len(l.set.Authentications) == 0 && l.set.Mesh.Partial { // they may live elsewhere, as the rest of the mesh does
-			l.reportWithSeverity(Info, p, "jwt-without-authentication", field, "The input may be incomplete: "+text, fix)
+			l.reportWithSeverity(Info, p, "jwt-without-authentication", field,
+				"The input may be incomplete: "+text, fix)
 		} else {
 			l.report(p, "jwt-without-authentication", field, text, fix)
 		}
 	}
 	existing := l.targetNamesByKind()
 	for i := range l.set.Authentications {
-		if ra := &l.set.Authentications[i]; !l.checkAuthenticationValidity(ra) && !l.checkAuthenticationTarget(ra, existing) && !l.checkAuthenticationEnforced(ra) && !demanded[ra] {
+		if ra := &l.set.Authentications[i]; !l.checkAuthenticationValidity(ra) &&
+			!l.checkAuthenticationTarget(ra, existing) && !l.checkAuthenticationEnforced(ra) && !demanded[ra] {
 			l.reportOptionalToken(ra)
 		}
 	}
@@ -70,7 +72,8 @@ func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, e
 // unenforced reports a RequestAuthentication at which no proxy looks, for the reasons that a policy in its place would have.
 func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication) bool {
 	as := istio.Policy{Namespace: ra.Namespace, Name: ra.Name, Spec: &securityv1beta1.AuthorizationPolicy{
-		Selector: ra.Spec.GetSelector(), TargetRefs: ra.Spec.GetTargetRefs(), TargetRef: ra.Spec.GetTargetRef(), Rules: []*securityv1beta1.Rule{{}},
+		Selector: ra.Spec.GetSelector(), TargetRefs: ra.Spec.GetTargetRefs(), TargetRef: ra.Spec.GetTargetRef(),
+		Rules: []*securityv1beta1.Rule{{}},
 	}}
 	if l.set.LacksNamespace("RequestAuthentication", ra.Name) {
 		return false // it may be applied to any namespace
@@ -78,15 +81,18 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 	e := l.enforcementOf(&as)
 	labels := as.Spec.GetSelector().GetMatchLabels()
 	if l.isZtunnelOnly(&as, &e) {
-		l.reportAuthentication(ra, "l7-at-ztunnel", "spec.selector", "tokens are not verified: the selected pods are in ambient "+
-			"mode, where ztunnel cannot read tokens and waypoints ignore selectors",
+		l.reportAuthentication(ra, "l7-at-ztunnel", "spec.selector",
+			"tokens are not verified: the selected pods are in ambient "+
+				"mode, where ztunnel cannot read tokens and waypoints ignore selectors",
 			"target the Service or its waypoint in targetRefs")
 		return true
 	}
 	for _, t := range e.Traps {
 		switch t.ID {
 		case "selects-nothing", "target-without-waypoint", "waypoint-missing":
-			if l.set.Mesh.Partial || l.set.LacksNamespace("Workload", "") || len(labels) > 0 && (l.set.IsGateway(ra.Namespace, labels) || l.set.SelectsGateway(ra.Namespace, labels)) {
+			if l.set.Mesh.Partial || l.set.LacksNamespace("Workload", "") ||
+				len(labels) > 0 &&
+					(l.set.IsGateway(ra.Namespace, labels) || l.set.SelectsGateway(ra.Namespace, labels)) {
 				continue // what it lacks may live elsewhere
 			}
 		case "selects-waypoint", "waypoint-for", "gatewayclass-outside-root", "gatewayclass-name":
@@ -130,7 +136,8 @@ func (l *linter) matchAuthentications() (policies map[*policy]bool, demanded map
 		if !slices.ContainsFunc(l.constraints(p), isTokenConstraint) {
 			continue
 		}
-		if tokenPolicies = append(tokenPolicies, p); l.mayCrossNamespaces("AuthorizationPolicy", p.Namespace, p.Name, p.targetRefs) {
+		if tokenPolicies = append(tokenPolicies,
+			p); l.mayCrossNamespaces("AuthorizationPolicy", p.Namespace, p.Name, p.targetRefs) {
 			anywhere = append(anywhere, p)
 		} else {
 			byNamespace[p.Namespace] = append(byNamespace[p.Namespace], p)
@@ -144,7 +151,8 @@ func (l *linter) matchAuthentications() (policies map[*policy]bool, demanded map
 	for i := range l.set.Authentications { // the few for which that was not enough
 		ra := &l.set.Authentications[i]
 		others := tokenPolicies
-		if !l.mayCrossNamespaces("RequestAuthentication", ra.Namespace, ra.Name, manifest.TargetRefsIn(ra.Namespace, ra.Spec)) {
+		if !l.mayCrossNamespaces("RequestAuthentication", ra.Namespace, ra.Name,
+			manifest.TargetRefsIn(ra.Namespace, ra.Spec)) {
 			others = slices.Concat(byNamespace[ra.Namespace], anywhere)
 		}
 		for _, p := range others {
@@ -168,15 +176,19 @@ func (l *linter) matchAuthentications() (policies map[*policy]bool, demanded map
 
 // reachesOut tells whether an object may hold for what is in another namespace than its own.
 func (l *linter) mayCrossNamespaces(kind, namespace, name string, refs []istio.Object) bool {
-	return namespace == l.set.RootNamespace() || l.set.LacksNamespace(kind, name) || slices.ContainsFunc(refs, func(o istio.Object) bool { return o.Kind == "Gateway" })
+	return namespace == l.set.RootNamespace() || l.set.LacksNamespace(kind, name) ||
+		slices.ContainsFunc(refs, func(o istio.Object) bool { return o.Kind == "Gateway" })
 }
 
 // notDemanded reports a RequestAuthentication whose tokens nobody asks for.
 func (l *linter) reportOptionalToken(ra *manifest.RequestAuthentication) {
 	rules := ra.Spec.GetJwtRules()
-	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r *securityv1beta1.JWTRule) bool { return r.GetPresence() == securityv1beta1.JWTRule_REQUIRED }) {
-		l.reportAuthentication(ra, "jwt-optional", "spec.jwtRules", "requests with an invalid token are rejected, but requests "+
-			"without a token are allowed because no policy in the input requires one",
+	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r *securityv1beta1.JWTRule) bool {
+		return r.GetPresence() == securityv1beta1.JWTRule_REQUIRED
+	}) {
+		l.reportAuthentication(ra, "jwt-optional", "spec.jwtRules",
+			"requests with an invalid token are rejected, but requests "+
+				"without a token are allowed because no policy in the input requires one",
 			`add an AuthorizationPolicy for the same target that allows requestPrincipals: ["*"], or denies notRequestPrincipals: ["*"]`)
 	}
 }

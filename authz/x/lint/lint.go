@@ -70,7 +70,8 @@ func (f Finding) String() string {
 		at += " " + f.Field
 	}
 	return fmt.Sprintf("%s: %s: %s [%s]\n    %s\n    %s",
-		EscapeControlChars(f.Place.String()), f.Severity, EscapeControlChars(at), f.Rule, EscapeControlChars(f.Text), EscapeControlChars(f.Remedy()))
+		EscapeControlChars(f.Place.String()), f.Severity, EscapeControlChars(at), f.Rule, EscapeControlChars(f.Text),
+		EscapeControlChars(f.Remedy()))
 }
 
 // OneLine escapes line breaks and other control characters, so that text from

@@ -51,7 +51,11 @@ type policy struct {
 }
 
 func newLinter(set *manifest.Set, o Options) *linter {
-	l := &linter{set: set, separateExamples: o.SeparateExamples, severity: map[string]Severity{}, pathOptions: pathnorm.Base, reportedRules: map[string]bool{}, sampleCache: map[string]*requestSample{}, policyGroups: map[policyGroupKey]*policyGroup{}}
+	l := &linter{
+		set: set, separateExamples: o.SeparateExamples, severity: map[string]Severity{}, pathOptions: pathnorm.Base,
+		reportedRules: map[string]bool{}, sampleCache: map[string]*requestSample{},
+		policyGroups: map[policyGroupKey]*policyGroup{},
+	}
 	for _, r := range Rules() {
 		if !slices.Contains(o.Disabled, r.ID) {
 			l.severity[r.ID] = r.Severity
@@ -65,7 +69,10 @@ func newLinter(set *manifest.Set, o Options) *linter {
 		byPolicy[a.PolicyIndex] = append(byPolicy[a.PolicyIndex], a)
 	}
 	for i := range set.Policies {
-		p := &policy{Policy: &set.Policies[i], inputOrder: i, targetRefs: manifest.TargetRefs(&set.Policies[i].Policy), alternatives: byPolicy[i]}
+		p := &policy{
+			Policy: &set.Policies[i], inputOrder: i, targetRefs: manifest.TargetRefs(&set.Policies[i].Policy),
+			alternatives: byPolicy[i],
+		}
 		p.dryRun, _ = strconv.ParseBool(p.Annotations[istio.DryRun]) // anything else is reported
 		p.actionKey, p.targets = actionKeyOf(p), proxypath.MinimalTargets(set, p.Namespace, p.Spec)
 		for name := range strings.SplitSeq(p.Annotations[DisableAnnotation], ",") {
@@ -96,7 +103,9 @@ func (l *linter) reportWithSeverity(severity Severity, p *policy, rule, field, t
 	}
 	p.hasError = p.hasError || severity == Error
 	l.reportedRules[rule+" "+p.name()] = true
-	l.addFinding(p, Finding{Rule: rule, Severity: severity, Object: "AuthorizationPolicy " + p.name(), Field: field, Text: text, Hint: hint})
+	l.addFinding(p, Finding{
+		Rule: rule, Severity: severity, Object: "AuthorizationPolicy " + p.name(), Field: field, Text: text, Hint: hint,
+	})
 	return true
 }
 
@@ -112,7 +121,10 @@ func (l *linter) addFinding(of locatable, f Finding) {
 // reportOf is report for a RequestAuthentication.
 func (l *linter) reportAuthentication(ra *manifest.RequestAuthentication, rule, field, text, hint string) {
 	if severity, on := l.severity[rule]; on {
-		l.addFinding(ra, Finding{Rule: rule, Severity: severity, Object: "RequestAuthentication " + ra.Namespace + "/" + ra.Name, Field: field, Text: text, Hint: hint})
+		l.addFinding(ra, Finding{
+			Rule: rule, Severity: severity, Object: "RequestAuthentication " + ra.Namespace + "/" + ra.Name,
+			Field: field, Text: text, Hint: hint,
+		})
 	}
 }
 
@@ -122,7 +134,9 @@ func (l *linter) locateFindings() {
 	for i := range order {
 		order[i] = i
 	}
-	slices.SortStableFunc(order, func(a, b int) int { return strings.Compare(l.findings[a].Object, l.findings[b].Object) })
+	slices.SortStableFunc(order, func(a, b int) int {
+		return strings.Compare(l.findings[a].Object, l.findings[b].Object)
+	})
 	for _, i := range order {
 		l.findings[i].Place = l.findingObjects[i].PlaceToEdit(l.findings[i].Field)
 	}

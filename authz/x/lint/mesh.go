@@ -52,7 +52,9 @@ func (l *linter) reportPitfalls(p *policy, traps []istio.Trap) {
 		}
 		switch t.ID {
 		case "target-without-waypoint", "waypoint-missing", "selects-nothing", "not-in-mesh":
-			if labels := p.Spec.GetSelector().GetMatchLabels(); t.ID == "selects-nothing" && (l.set.SelectsGateway(p.Namespace, labels) || l.set.IsGateway(p.Namespace, labels) && !l.hasGatewayPods(p.Namespace)) {
+			if labels := p.Spec.GetSelector().GetMatchLabels(); t.ID == "selects-nothing" &&
+				(l.set.SelectsGateway(p.Namespace, labels) ||
+					l.set.IsGateway(p.Namespace, labels) && !l.hasGatewayPods(p.Namespace)) {
 				continue // istiod makes these pods, or they are installed with it
 			}
 			unnamed := l.set.LacksNamespace("AuthorizationPolicy", p.Name) || l.set.LacksNamespace("Workload", "")
@@ -70,7 +72,10 @@ func (l *linter) reportPitfalls(p *policy, traps []istio.Trap) {
 			}
 		case "target-kind", "spiffe-prefix", "address-as-principal": // said of the value
 		case "target-other-namespace", "gateway-other-namespace", "target-missing", "gateway-missing":
-			moved := strings.HasSuffix(t.ID, "namespace") && slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool { return l.mayShareNamespace("AuthorizationPolicy", p.Name, o) })
+			moved := strings.HasSuffix(t.ID, "namespace") &&
+				slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool {
+					return l.mayShareNamespace("AuthorizationPolicy", p.Name, o)
+				})
 			if !moved && !l.hasFinding(p, "target-missing") {
 				l.report(p, t.ID, field, t.Text, t.Fix)
 			}
@@ -95,13 +100,15 @@ func (l *linter) hasSimilarPods(p *policy) bool {
 
 // hasGatewayPods tells whether the input has a gateway in a namespace, so that a selector for one can be held against it.
 func (l *linter) hasGatewayPods(namespace string) bool {
-	return l.set.SelectsGateway(namespace, nil) || slices.ContainsFunc(l.set.Workloads(namespace), func(w *istio.Workload) bool { return w.Gateway })
+	return l.set.SelectsGateway(namespace, nil) ||
+		slices.ContainsFunc(l.set.Workloads(namespace), func(w *istio.Workload) bool { return w.Gateway })
 }
 
 // unplaced tells whether waypoints do not look at a policy, and the input does not tell who does. The labels of gateways give
 // away a policy that is for one of these.
 func (l *linter) hasUnknownEnforcer(p *policy, e *istio.Enforcement) bool {
-	if len(p.targetRefs) > 0 || len(e.Unknown) == 0 || len(e.By) > 0 || len(e.Traps) > 0 || slices.Contains(p.disabledRules, "not-at-waypoint") {
+	if len(p.targetRefs) > 0 || len(e.Unknown) == 0 || len(e.By) > 0 || len(e.Traps) > 0 ||
+		slices.Contains(p.disabledRules, "not-at-waypoint") {
 		return false
 	}
 	if p.Namespace != l.set.RootNamespace() && l.set.NamespaceMode(p.Namespace) == istio.HasSidecar {
@@ -130,7 +137,8 @@ func (l *linter) reportNotAtWaypoint(unplaced []*policy) {
 		for _, t := range l.constraints(p) {
 			if t.HTTPOnly && http == "" {
 				http = fmt.Sprintf(". In ambient mode, ztunnel enforces such policies and cannot inspect HTTP, so "+
-					"the rule in %s that uses %s does not work as written (an ALLOW rule then allows nothing)", p.name(), t.Name)
+					"the rule in %s that uses %s does not work as written (an ALLOW rule then allows nothing)",
+					p.name(), t.Name)
 			}
 		}
 	}
@@ -190,14 +198,17 @@ func (l *linter) checkTargetRefs(p *policy, existing map[string][]string) {
 			field = "spec.targetRef"
 		}
 		o := istio.Object{Group: ref.GetGroup(), Kind: ref.GetKind(), Namespace: p.Namespace, Name: ref.GetName()}
-		groups := map[string]string{"Service": "", "ServiceEntry": "networking.istio.io", "Gateway": gatewayGroup, "GatewayClass": gatewayGroup}
+		groups := map[string]string{
+			"Service": "", "ServiceEntry": "networking.istio.io", "Gateway": gatewayGroup, "GatewayClass": gatewayGroup,
+		}
 		group, known := groups[o.Kind]
 		switch {
 		case targetsRoute(o):
 			l.reportRouteTarget(p, field+".kind")
 		case !known:
-			l.report(p, "target-kind", field+".kind", fmt.Sprintf("policies cannot target kind %q", o.Kind), "target a Service, "+
-				"ServiceEntry or Gateway; for a Deployment or Pod, target its Service")
+			l.report(p, "target-kind", field+".kind", fmt.Sprintf("policies cannot target kind %q", o.Kind),
+				"target a Service, "+
+					"ServiceEntry or Gateway; for a Deployment or Pod, target its Service")
 		case o.Group != group && (o.Kind != "Service" || o.Group != "core"):
 			l.report(p, "target-kind", field+".group", fmt.Sprintf("%s belongs to group %q, not %q, so the reference "+
 				"matches nothing", o.Kind, group, o.Group), fmt.Sprintf("set group: %q", group))
@@ -220,7 +231,8 @@ func (l *linter) targetNamesByKind() map[string][]string {
 }
 
 func (l *linter) checkTargetExists(p *policy, o istio.Object, field string, existing []string) {
-	if text, hint := l.describeMissingTarget("AuthorizationPolicy", p.Name, o, existing); text != "" && !l.mayBeDefinedElsewhere(o, existing) {
+	if text, hint := l.describeMissingTarget("AuthorizationPolicy", p.Name, o, existing); text != "" &&
+		!l.mayBeDefinedElsewhere(o, existing) {
 		l.report(p, "target-missing", field+".name", text, hint)
 	}
 }
@@ -229,7 +241,9 @@ func (l *linter) checkTargetExists(p *policy, o istio.Object, field string, exis
 func (l *linter) mayBeDefinedElsewhere(o istio.Object, existing []string) bool {
 	return l.set.Mesh.Partial && !slices.ContainsFunc(existing, func(one string) bool {
 		namespace, name, _ := strings.Cut(one, "/")
-		return name == o.Name || namespace == o.Namespace && (manifest.SuggestName(o.Name, []string{name}) != "" || strings.Contains(name, o.Name) || strings.Contains(o.Name, name))
+		return name == o.Name || namespace == o.Namespace &&
+			(manifest.SuggestName(o.Name, []string{name}) != "" || strings.Contains(name, o.Name) ||
+				strings.Contains(o.Name, name))
 	})
 }
 
@@ -268,7 +282,8 @@ func (l *linter) mayShareNamespace(kind, policy string, o istio.Object) bool {
 // ofGateway tells whether a policy names a Gateway through which requests enter the mesh, where addresses are right. One that the input does not have is most likely
 // one: for a waypoint people name its Services.
 func (p *policy) targetsIngressGateway() bool {
-	return len(p.targetRefs) > 0 && slices.ContainsFunc(p.targets, func(t manifest.Target) bool { return t.Workload != nil })
+	return len(p.targetRefs) > 0 &&
+		slices.ContainsFunc(p.targets, func(t manifest.Target) bool { return t.Workload != nil })
 }
 
 // services looks at the ports of the Services that a policy targets.
@@ -302,7 +317,8 @@ func (l *linter) checkServicePorts(p *policy, s *istio.Service) {
 			if _, err := strconv.Atoi(v); err == nil && !slices.Contains(existing, v) {
 				x := fieldValue{p, v, field, not, nil}
 				text := fmt.Sprintf("%s %s/%s has no port %s (its ports are %s); a waypoint matches the Service "+
-					"port, not the container port, %s", s.Kind, s.Namespace, s.Name, v, strings.Join(existing, ", "), x.consequence())
+					"port, not the container port, %s", s.Kind, s.Namespace, s.Name, v, strings.Join(existing, ", "),
+					x.consequence())
 				if servicePort := l.servicePortFor(s, v); servicePort != "" {
 					x.reportWithReplacement(l, "port-not-of-service", text, servicePort)
 				} else {
@@ -318,7 +334,8 @@ func (l *linter) servicePortFor(s *istio.Service, podPort string) string {
 	out := ""
 	for _, port := range s.Ports {
 		for _, w := range l.set.Workloads(s.Namespace) {
-			if len(s.Selector) == 0 || !maps.Equal(s.Selector, labelsInSelector(w.Labels, s.Selector)) || strconv.Itoa(int(l.set.PodPort(s.Object, port.Number, w))) != podPort {
+			if len(s.Selector) == 0 || !maps.Equal(s.Selector, labelsInSelector(w.Labels, s.Selector)) ||
+				strconv.Itoa(int(l.set.PodPort(s.Object, port.Number, w))) != podPort {
 				continue
 			}
 			if as := strconv.Itoa(int(port.Number)); out == "" || out == as {
@@ -360,7 +377,8 @@ func (l *linter) checkHTTPOnTCPPort(p *policy, s *istio.Service) {
 		if len(t.Values) == 0 {
 			field = t.NotField
 		}
-		on := fmt.Sprintf("port %s of %s %s/%s is not an HTTP port, so %s cannot be evaluated", strings.Join(tcp, " and "), s.Kind, s.Namespace, s.Name, t.Name)
+		on := fmt.Sprintf("port %s of %s %s/%s is not an HTTP port, so %s cannot be evaluated",
+			strings.Join(tcp, " and "), s.Kind, s.Namespace, s.Name, t.Name)
 		if p.isAllow() {
 			l.report(p, "l7-on-tcp-port", field, on+"; on that port the rule allows nothing, and connections are "+
 				"denied unless another policy allows them", "if the port serves HTTP, "+
@@ -379,7 +397,8 @@ func (l *linter) checkHTTPOnTCPPort(p *policy, s *istio.Service) {
 // forPort reports whether an alternative can match on a port.
 func canMatchPort(a *dnf.Alternative, port string) bool {
 	for _, t := range a.Constraints {
-		if t.Dimension.Kind == dnf.Port && (len(t.Values) > 0 && !slices.Contains(t.Values, port) || slices.Contains(t.NotValues, port)) {
+		if t.Dimension.Kind == dnf.Port &&
+			(len(t.Values) > 0 && !slices.Contains(t.Values, port) || slices.Contains(t.NotValues, port)) {
 			return false
 		}
 	}
@@ -415,13 +434,15 @@ func (l *linter) checkClientAddresses(p *policy) {
 				"match on identity (principals, namespaces or serviceAccounts); to match on IP addresses, use a "+
 					"policy with a selector, which ztunnel enforces")
 		case dnf.RemoteIP:
-			if source := field[:strings.LastIndexByte(field, '.')+1]; slices.ContainsFunc(l.constraints(p), func(o dnf.Constraint) bool {
+			if source := field[:strings.LastIndexByte(field, '.')+
+				1]; slices.ContainsFunc(l.constraints(p), func(o dnf.Constraint) bool {
 				return len(o.Values) > 0 && (o.Field == source+"principals" || o.Field == source+"serviceAccounts")
 			}) {
 				continue // it is believed of these clients alone
 			}
 			l.report(p, "forwarded-address", field, fmt.Sprintf("%s is read from X-Forwarded-For, which any client "+
-				"in the mesh can forge unless all traffic arrives through a gateway that overwrites the header", t.Name),
+				"in the mesh can forge unless all traffic arrives through a gateway that overwrites the header",
+				t.Name),
 				"also require the gateway's identity (principals) in the same source, or list the trusted gateways "+
 					"in GOWAYPOINT_TRUSTED_GATEWAYS")
 		}
@@ -456,7 +477,8 @@ func (l *linter) checkCustomAction(p *policy) {
 			case len(l.set.MeshConfig.GetExtensionProviders()) == 0:
 				// Whoever installs the provider usually adds it to MeshConfig.
 			case len(l.set.UnbuiltKustomizations) > 0: // A patch may add it.
-				l.reportWithSeverity(Info, p, "custom-provider", "spec.provider.name", "The input may be incomplete: "+text, fix)
+				l.reportWithSeverity(Info, p, "custom-provider", "spec.provider.name",
+					"The input may be incomplete: "+text, fix)
 			default:
 				l.report(p, "custom-provider", "spec.provider.name", text, fix)
 			}
@@ -489,7 +511,9 @@ func (l *linter) checkProviderConflicts() {
 		if namespace != root {
 			all = slices.Concat(own, by[root]) // those of the mesh hold here too
 		}
-		if !slices.ContainsFunc(all, func(o *policy) bool { return o.Spec.GetProvider().GetName() != all[0].Spec.GetProvider().GetName() }) {
+		if !slices.ContainsFunc(all, func(o *policy) bool {
+			return o.Spec.GetProvider().GetName() != all[0].Spec.GetProvider().GetName()
+		}) {
 			continue
 		}
 		for _, p := range own {
@@ -500,7 +524,8 @@ func (l *linter) checkProviderConflicts() {
 			if i >= 0 {
 				l.report(p, "custom-providers", "spec.provider.name", fmt.Sprintf("%s uses provider %q for the same "+
 					"target, but this policy uses %q; unless istiod is configured to allow multiple providers, "+
-					"requests that match either policy are denied", all[i].name(), all[i].Spec.GetProvider().GetName(), mine),
+					"requests that match either policy are denied", all[i].name(),
+					all[i].Spec.GetProvider().GetName(), mine),
 					"use one provider per target, or set PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS on istiod")
 			}
 		}
@@ -521,8 +546,10 @@ func (l *linter) checkZtunnelTrustDomain(p *policy, e *istio.Enforcement) {
 		forEachValue(t, func(value, field string, _ bool) {
 			if rest, ok := strings.CutPrefix(value, "cluster.local/"); ok {
 				x := fieldValue{p, value, field, false, nil}
-				x.reportWithReplacement(l, "foreign-domain-at-ztunnel", fmt.Sprintf("%q matches no client: the mesh's trust domain "+
-					"is %s, and ztunnel does not treat cluster.local as an alias for it", value, domain), domain+"/"+rest)
+				x.reportWithReplacement(l, "foreign-domain-at-ztunnel",
+					fmt.Sprintf("%q matches no client: the mesh's trust domain "+
+						"is %s, and ztunnel does not treat cluster.local as an alias for it", value, domain),
+					domain+"/"+rest)
 			}
 		})
 	}
@@ -534,7 +561,8 @@ func (l *linter) isZtunnelOnly(p *istio.Policy, e *istio.Enforcement) bool {
 		return !slices.ContainsFunc(e.By, func(by istio.EnforcedBy) bool { return by.Enforcer != istio.ByZtunnel })
 	}
 	labels := p.Spec.GetSelector().GetMatchLabels()
-	return len(manifest.TargetRefs(p)) == 0 && p.Namespace != l.set.RootNamespace() && len(l.set.Workloads(p.Namespace)) == 0 && l.set.NamespaceMode(p.Namespace) == istio.Ambient &&
+	return len(manifest.TargetRefs(p)) == 0 && p.Namespace != l.set.RootNamespace() &&
+		len(l.set.Workloads(p.Namespace)) == 0 && l.set.NamespaceMode(p.Namespace) == istio.Ambient &&
 		!l.set.IsGateway(p.Namespace, labels) && !l.set.SelectsGateway(p.Namespace, labels)
 }
 
@@ -544,14 +572,16 @@ func (l *linter) checkValidity() {
 	for _, p := range l.policies {
 		if text, dry := p.Annotations[istio.DryRun]; dry {
 			if _, err := strconv.ParseBool(text); err != nil {
-				l.report(p, "dry-run-value", "metadata.annotations["+istio.DryRun+"]", fmt.Sprintf("%q is not true or false, so "+
-					"istiod enforces the policy", text), `use "true" or "false", with the quotes`)
+				l.report(p, "dry-run-value", "metadata.annotations["+istio.DryRun+"]",
+					fmt.Sprintf("%q is not true or false, so "+
+						"istiod enforces the policy", text), `use "true" or "false", with the quotes`)
 			}
 		}
 		for _, name := range p.disabledRules {
 			if !slices.ContainsFunc(known, func(r Rule) bool { return r.ID == name }) {
-				l.report(p, "disable-value", "metadata.annotations["+DisableAnnotation+"]", fmt.Sprintf("unknown lint rule %q", name), "run \"waypoint authz lint "+
-					"--rules\" to list the rules")
+				l.report(p, "disable-value", "metadata.annotations["+DisableAnnotation+"]",
+					fmt.Sprintf("unknown lint rule %q", name), "run \"waypoint authz lint "+
+						"--rules\" to list the rules")
 			}
 		}
 		if p.hasError {

@@ -43,10 +43,12 @@ func (pr prover) isImplied(t *dnf.Constraint, a, b *dnf.Alternative) bool {
 	}
 	return allMatch(t.NotValues, func(n string) bool {
 		return pr.anyConstraint(b, t.Dimension, func(o *dnf.Constraint) bool {
-			if sameValueSyntax(t, o, a, b) && anyMatch(o.NotValues, func(v string) bool { return pr.valueCovers(o, v, t, n, a.Policy().Namespace) }) {
+			if sameValueSyntax(t, o, a, b) &&
+				anyMatch(o.NotValues, func(v string) bool { return pr.valueCovers(o, v, t, n, a.Policy().Namespace) }) {
 				return true
 			}
-			return len(o.Values) > 0 && isSingleValued(t.Dimension) && allMatch(o.Values, func(v string) bool { return pr.avoidsException(t, a, o, b, n, v) })
+			return len(o.Values) > 0 && isSingleValued(t.Dimension) &&
+				allMatch(o.Values, func(v string) bool { return pr.avoidsException(t, a, o, b, n, v) })
 		})
 	})
 }
@@ -61,12 +63,15 @@ func (pr prover) anyConstraint(b *dnf.Alternative, d dnf.Dimension, f func(*dnf.
 }
 
 // oneCovers reports whether a value of test t covers the value v of test o.
-func (pr prover) anyValueCovers(t *dnf.Constraint, a *dnf.Alternative, o *dnf.Constraint, b *dnf.Alternative, v string) bool {
+func (pr prover) anyValueCovers(
+	t *dnf.Constraint, a *dnf.Alternative, o *dnf.Constraint, b *dnf.Alternative, v string,
+) bool {
 	if sameValueSyntax(t, o, a, b) {
 		if anyMatch(t.Values, func(mine string) bool { return pr.valueCovers(t, mine, o, v, a.Policy().Namespace) }) {
 			return true
 		}
-		if !strings.ContainsAny(v, "*{") && allMatch(t.Values, func(mine string) bool { return !strings.ContainsAny(mine, "*{") }) {
+		if !strings.ContainsAny(v, "*{") &&
+			allMatch(t.Values, func(mine string) bool { return !strings.ContainsAny(mine, "*{") }) {
 			return false // neither has a wildcard, and they differ
 		}
 	}
@@ -83,7 +88,8 @@ func (pr prover) anyValueCovers(t *dnf.Constraint, a *dnf.Alternative, o *dnf.Co
 		return anyMatch(t.Values, func(mine string) bool { return mine == "*" }) // whoever has a namespace has an identity
 	case "namespaces":
 		return anyMatch(t.Values, func(mine string) bool {
-			return canonicalField(o) == "principals" && !strings.HasPrefix(v, "*") && !strings.Contains(mine, "*") && strings.Contains(strings.TrimSuffix(v, "*"), "/ns/"+mine+"/") ||
+			return canonicalField(o) == "principals" && !strings.HasPrefix(v, "*") && !strings.Contains(mine, "*") &&
+				strings.Contains(strings.TrimSuffix(v, "*"), "/ns/"+mine+"/") ||
 				canonicalField(o) == "serviceAccounts" && mine == accountNamespace(v, b)
 		})
 	}
@@ -98,7 +104,9 @@ func accountNamespace(account string, a *dnf.Alternative) string {
 }
 
 // excludes reports whether nothing that the value v of o matches is matched by n, an exception of t.
-func (pr prover) avoidsException(t *dnf.Constraint, a *dnf.Alternative, o *dnf.Constraint, b *dnf.Alternative, n, v string) bool {
+func (pr prover) avoidsException(
+	t *dnf.Constraint, a *dnf.Alternative, o *dnf.Constraint, b *dnf.Alternative, n, v string,
+) bool {
 	if r := pr.exactRequests(o, v); r != nil {
 		only := *t
 		only.Values, only.NotValues = []string{n}, nil
@@ -151,7 +159,8 @@ func canonicalField(t *dnf.Constraint) string {
 func sameValueSyntax(t, o *dnf.Constraint, a, b *dnf.Alternative) bool {
 	switch t.Dimension.Kind {
 	case dnf.Source, dnf.Token:
-		return canonicalField(t) == canonicalField(o) && (canonicalField(t) != "serviceAccounts" || a.Policy().Namespace == b.Policy().Namespace)
+		return canonicalField(t) == canonicalField(o) &&
+			(canonicalField(t) != "serviceAccounts" || a.Policy().Namespace == b.Policy().Namespace)
 	case dnf.Path, dnf.Method, dnf.Host: // request.headers[:path] is compared with the query
 		return t.Name == o.Name
 	}
@@ -207,7 +216,8 @@ func (pr prover) exactRequests(t *dnf.Constraint, v string) []*authz.Request {
 // aliases of a principal, as istiod writes them out: only those of five parts.
 func (pr prover) principalAliases(v string) []string {
 	domain, rest, _ := strings.Cut(v, "/")
-	if strings.Count(v, "/") != 4 || strings.Contains(domain, "*") || domain != "cluster.local" && !slices.Contains(pr.target.TrustDomains, domain) {
+	if strings.Count(v, "/") != 4 || strings.Contains(domain, "*") ||
+		domain != "cluster.local" && !slices.Contains(pr.target.TrustDomains, domain) {
 		return []string{v}
 	}
 	var out []string
@@ -236,14 +246,18 @@ func (pr prover) expandValue(t *dnf.Constraint, v, namespace string) []string {
 // covers reports whether the value x of t matches whatever the value y of o matches. The tests are of the same form.
 func (pr prover) valueCovers(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
 	return allMatch(pr.expandValue(o, y, namespace), func(w string) bool {
-		return anyMatch(pr.expandValue(t, x, namespace), func(v string) bool { return patternCovers(t.Dimension, v, w) })
+		return anyMatch(pr.expandValue(t, x, namespace), func(v string) bool {
+			return patternCovers(t.Dimension, v, w)
+		})
 	})
 }
 
 // disjoint reports whether nothing matches both values. The tests are of the same form.
 func (pr prover) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
 	return allMatch(pr.expandValue(o, y, namespace), func(w string) bool {
-		return allMatch(pr.expandValue(t, x, namespace), func(v string) bool { return patternsDisjoint(t.Dimension, v, w) })
+		return allMatch(pr.expandValue(t, x, namespace), func(v string) bool {
+			return patternsDisjoint(t.Dimension, v, w)
+		})
 	})
 }
 
@@ -269,7 +283,8 @@ func patternCovers(d dnf.Dimension, a, b string) bool {
 		return templateMatches(a, b)
 	case b == "" || strings.Contains(b, "{*}") || strings.Contains(b, "{**}"):
 		head := b[:max(strings.IndexByte(b, '{'), 0)]
-		return a == "*" || strings.HasSuffix(a, "*") && !strings.HasPrefix(a, "*") && strings.HasPrefix(head, a[:len(a)-1])
+		return a == "*" ||
+			strings.HasSuffix(a, "*") && !strings.HasPrefix(a, "*") && strings.HasPrefix(head, a[:len(a)-1])
 	case a == "*":
 		return true
 	case strings.HasPrefix(a, "*"):

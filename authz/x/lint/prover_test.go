@@ -40,7 +40,8 @@ func TestProverIsSound(t *testing.T) {
 		if !covers && reason == "" {
 			continue
 		}
-		found, err := witness.Generate([]istio.Policy{p}, witness.Options{Target: pr.target, PathOptions: pathnorm.Base, Limit: 3000})
+		found, err := witness.Generate([]istio.Policy{p},
+			witness.Options{Target: pr.target, PathOptions: pathnorm.Base, Limit: 3000})
 		if err != nil {
 			continue // identities written in two ways that do not go together
 		}
@@ -76,7 +77,10 @@ func TestProverIsSound(t *testing.T) {
 
 // vocabulary of small size, so that rules meet.
 var fieldValues = map[string][]string{
-	"principals":        {"*", "cluster.local/ns/a/sa/x", "cluster.local/ns/a/*", "cluster.local/ns/ab/sa/x", "*/sa/x", "old.example/ns/a/sa/x", "*/ns/a/sa/x"},
+	"principals": {
+		"*", "cluster.local/ns/a/sa/x", "cluster.local/ns/a/*", "cluster.local/ns/ab/sa/x", "*/sa/x",
+		"old.example/ns/a/sa/x", "*/ns/a/sa/x",
+	},
 	"namespaces":        {"a", "ab", "a*", "*b", "*"},
 	"serviceAccounts":   {"x", "a/x", "shop/x"},
 	"trustDomains":      {"cluster.local", "*", "*.example"},
@@ -147,12 +151,15 @@ func randomRule(r *rand.Rand) *securityv1beta1.Rule {
 	}
 	rule := &securityv1beta1.Rule{}
 	s := &securityv1beta1.Source{
-		RequestPrincipals: pick(fieldValues["requestPrincipals"], 8), NotRequestPrincipals: pick(fieldValues["requestPrincipals"], 8),
-		TrustDomains: pick(fieldValues["trustDomains"], 8), NotTrustDomains: pick(fieldValues["trustDomains"], 8),
-		IpBlocks: pick(fieldValues["ipBlocks"], 6), NotIpBlocks: pick(fieldValues["ipBlocks"], 8),
+		RequestPrincipals:    pick(fieldValues["requestPrincipals"], 8),
+		NotRequestPrincipals: pick(fieldValues["requestPrincipals"], 8),
+		TrustDomains:         pick(fieldValues["trustDomains"], 8),
+		NotTrustDomains:      pick(fieldValues["trustDomains"], 8),
+		IpBlocks:             pick(fieldValues["ipBlocks"], 6), NotIpBlocks: pick(fieldValues["ipBlocks"], 8),
 	}
 	if r.IntN(3) == 0 {
-		s.ServiceAccounts, s.NotServiceAccounts = pick(fieldValues["serviceAccounts"], 2), pick(fieldValues["serviceAccounts"], 4)
+		s.ServiceAccounts, s.NotServiceAccounts = pick(fieldValues["serviceAccounts"], 2),
+			pick(fieldValues["serviceAccounts"], 4)
 	} else {
 		s.Principals, s.NotPrincipals = pick(fieldValues["principals"], 3), pick(fieldValues["principals"], 5)
 		s.Namespaces, s.NotNamespaces = pick(fieldValues["namespaces"], 3), pick(fieldValues["namespaces"], 5)
@@ -161,14 +168,21 @@ func randomRule(r *rand.Rand) *securityv1beta1.Rule {
 		rule.From = []*securityv1beta1.Rule_From{{Source: s}}
 	}
 	o := &securityv1beta1.Operation{
-		Methods: pick(fieldValues["methods"], 4), NotMethods: pick(fieldValues["methods"], 6), Paths: pick(fieldValues["paths"], 3), NotPaths: pick(fieldValues["paths"], 5),
-		Hosts: pick(fieldValues["hosts"], 5), NotHosts: pick(fieldValues["hosts"], 8), Ports: pick(fieldValues["ports"], 8), NotPorts: pick(fieldValues["ports"], 8),
+		Methods: pick(fieldValues["methods"], 4), NotMethods: pick(fieldValues["methods"], 6),
+		Paths: pick(fieldValues["paths"], 3), NotPaths: pick(fieldValues["paths"], 5),
+		Hosts: pick(fieldValues["hosts"], 5), NotHosts: pick(fieldValues["hosts"], 8),
+		Ports: pick(fieldValues["ports"], 8), NotPorts: pick(fieldValues["ports"], 8),
 	}
 	if len(dnf.OperationConstraints("", o)) > 0 {
 		rule.To = []*securityv1beta1.Rule_To{{Operation: o}}
 	}
-	for _, key := range []string{"request.headers[x]", "request.auth.claims[groups]", "request.auth.audiences", "source.namespace", "source.principal", "request.headers[:path]", "destination.port", "connection.sni"} {
-		c := &securityv1beta1.Condition{Key: key, Values: pick(conditionValues[key], 10), NotValues: pick(conditionValues[key], 10)}
+	for _, key := range []string{
+		"request.headers[x]", "request.auth.claims[groups]", "request.auth.audiences", "source.namespace",
+		"source.principal", "request.headers[:path]", "destination.port", "connection.sni",
+	} {
+		c := &securityv1beta1.Condition{
+			Key: key, Values: pick(conditionValues[key], 10), NotValues: pick(conditionValues[key], 10),
+		}
 		if len(c.Values)+len(c.NotValues) > 0 {
 			rule.When = append(rule.When, c)
 		}

@@ -15,8 +15,14 @@ func Rules() []Rule {
 			"match one of them"},
 		{"only-exceptions", Warning, "an ALLOW rule has only negative fields such as notPaths, so it allows " +
 			"everything else"},
-		{"name-says-deny", Warning, "a policy's name suggests that it denies, but it has no action and defaults to ALLOW"},
-		{"mesh-wide-allow-all", Warning, "a policy in the root namespace allows every request, so other ALLOW policies have no effect"},
+		{
+			"name-says-deny", Warning,
+			"a policy's name suggests that it denies, but it has no action and defaults to ALLOW",
+		},
+		{
+			"mesh-wide-allow-all", Warning,
+			"a policy in the root namespace allows every request, so other ALLOW policies have no effect",
+		},
 		{"allow-policies-add-up", Info, "one ALLOW policy restricts clients and another restricts operations, but a " +
 			"request only has to match one"},
 		{"duplicate-value", Info, "a value is already covered by another value in the same list"},
@@ -87,10 +93,16 @@ func Rules() []Rule {
 		{"gatewayclass-version", Error, "a policy targets a GatewayClass, which requires Istio 1.25"},
 		{"target-without-waypoint", Error, "a policy targets a Service that does not use a waypoint"},
 		{"waypoint-missing", Error, "a Service is labeled to use a waypoint that does not exist"},
-		{"waypoint-for", Error, "the waypoint's istio.io/waypoint-for label excludes the traffic that the policy targets"},
+		{
+			"waypoint-for", Error,
+			"the waypoint's istio.io/waypoint-for label excludes the traffic that the policy targets",
+		},
 		{"selects-nothing", Error, "a selector matches no pods"},
 		{"empty-selector", Warning, "a selector is empty, which matches no pods in ambient mode"},
-		{"selects-waypoint", Error, "a selector matches a waypoint's pods, but waypoints ignore policies with a selector"},
+		{
+			"selects-waypoint", Error,
+			"a selector matches a waypoint's pods, but waypoints ignore policies with a selector",
+		},
 		{"not-in-mesh", Warning, "a selector matches pods that are not in the mesh"},
 		{"action-at-ztunnel", Error, "only ztunnel enforces the policy, and ztunnel supports only ALLOW and DENY"},
 		{"dry-run-at-ztunnel", Warning, "a dry-run policy is not sent to ztunnel, so it logs nothing"},

@@ -38,9 +38,12 @@ spec: {selector: {app: direct}, ports: [{name: http, port: 80}]}
 // Of a repository with examples nobody is told to remove a rule because of a policy of another example.
 func TestSeparateExamplesDoNotShadow(t *testing.T) {
 	policy := func(name string) string {
-		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name + "}\nspec: {rules: [{to: [{operation: {methods: [GET]}}]}]}"
+		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +
+			"}\nspec: {rules: [{to: [{operation: {methods: [GET]}}]}]}"
 	}
-	set, err := manifest.Read([]manifest.Source{{Name: "a/p.yaml", Data: []byte(policy("a"))}, {Name: "b/p.yaml", Data: []byte(policy("b"))}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.Source{
+		{Name: "a/p.yaml", Data: []byte(policy("a"))}, {Name: "b/p.yaml", Data: []byte(policy("b"))},
+	}, manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,9 +85,11 @@ func TestShadowedAcrossScopes(t *testing.T) {
 		{"", "elsewhere", "", false},
 	} {
 		policy := func(name, namespace, scope, rule string) string {
-			return fmt.Sprintf("---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: %s, namespace: %s}\nspec:\n  %s\n  rules:\n  - %s\n", name, namespace, scope, rule)
+			return fmt.Sprintf("---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: "+
+				"%s, namespace: %s}\nspec:\n  %s\n  rules:\n  - %s\n", name, namespace, scope, rule)
 		}
-		text := scopeMesh + policy("narrow", "shop", c.narrow, "from: [{source: {principals: [cluster.local/ns/web/sa/front]}}]") +
+		text := scopeMesh +
+			policy("narrow", "shop", c.narrow, "from: [{source: {principals: [cluster.local/ns/web/sa/front]}}]") +
 			policy("wide", c.namespace, c.wide, "from: [{source: {namespaces: [web]}}]")
 		set, err := manifest.Read([]manifest.Source{{Name: "in.yaml", Data: []byte(text)}}, manifest.Options{})
 		if err != nil {
@@ -94,7 +99,8 @@ func TestShadowedAcrossScopes(t *testing.T) {
 			return f.Rule == "shadowed-rule" && f.Object == "AuthorizationPolicy shop/narrow"
 		})
 		if shadowed != c.shadowed {
-			t.Errorf("%q beside %q of namespace %s: shadowed %v, want %v", c.narrow, c.wide, c.namespace, shadowed, c.shadowed)
+			t.Errorf("%q beside %q of namespace %s: shadowed %v, want %v", c.narrow, c.wide, c.namespace,
+				shadowed, c.shadowed)
 		}
 	}
 }

@@ -26,7 +26,10 @@ func (l *linter) checkShadowing() {
 	for i, p := range l.policies {
 		for rule := range p.Spec.GetRules() {
 			mine := p.ruleAlternatives(rule)
-			if slices.ContainsFunc(mine, func(a *dnf.Alternative) bool { reason, _ := pr.findContradiction(a); return reason != "" }) {
+			if slices.ContainsFunc(mine, func(a *dnf.Alternative) bool {
+				reason, _ := pr.findContradiction(a)
+				return reason != ""
+			}) {
 				continue
 			}
 			switch at := (ruleRef{p, rule}); {
@@ -42,7 +45,9 @@ func (l *linter) checkShadowing() {
 		if l.searchCount > maxSearches {
 			break
 		}
-		l.checkPossiblyShadowed(pr, at.p, at.rule, func(p *policy, rule int) bool { return redundant[ruleRef{p, rule}] })
+		l.checkPossiblyShadowed(pr, at.p, at.rule, func(p *policy, rule int) bool {
+			return redundant[ruleRef{p, rule}]
+		})
 	}
 	l.sampleCache = map[string]*requestSample{} // they are large
 }
@@ -68,7 +73,8 @@ func (l *linter) checkShadowedRule(pr prover, index, rule int, mine []*dnf.Alter
 		for _, b := range l.coverCandidates(p, p.actionKey, a) {
 			o, j := b.policy, b.policy.inputOrder
 			later := j > index || j == index && b.RuleIndex > rule
-			if j == index && b.RuleIndex == rule || !pr.coversAlternative(b.Alternative, a) || later && o.isWithinScopeOf(p) && pr.coversAlternative(a, b.Alternative) {
+			if j == index && b.RuleIndex == rule || !pr.coversAlternative(b.Alternative, a) ||
+				later && o.isWithinScopeOf(p) && pr.coversAlternative(a, b.Alternative) {
 				continue
 			}
 			if found = fmt.Sprintf("rules[%d]", b.RuleIndex); o != p {
@@ -91,8 +97,9 @@ func (l *linter) checkShadowedRule(pr prover, index, rule int, mine []*dnf.Alter
 	at := fmt.Sprintf("spec.rules[%d]", rule)
 	text := fmt.Sprintf("rules[%d] is redundant: every request that it matches is also matched by %s", rule, by)
 	if apart {
-		l.reportWithSeverity(Info, p, "shadowed-rule", at, ifBothAppliedPrefix+text, "check whether both policies are applied to the same "+
-			"cluster")
+		l.reportWithSeverity(Info, p, "shadowed-rule", at, ifBothAppliedPrefix+text,
+			"check whether both policies are applied to the same "+
+				"cluster")
 		return true
 	}
 	reported := l.report(p, "shadowed-rule", at, text, "narrow "+by+" if it matches more than intended; otherwise "+
@@ -121,7 +128,8 @@ func (l *linter) checkDenyCoversAllow(pr prover, p *policy, rule int, mine []*dn
 		found := ""
 		for _, b := range l.coverCandidates(p, denyActionKey, a) {
 			if pr.coversAlternative(b.Alternative, a) {
-				found, apart = fmt.Sprintf("%s rules[%d]", b.policy.name(), b.RuleIndex), apart || l.inSeparateExamples(p, b.policy)
+				found, apart = fmt.Sprintf("%s rules[%d]", b.policy.name(), b.RuleIndex),
+					apart || l.inSeparateExamples(p, b.policy)
 				break
 			}
 		}
@@ -169,7 +177,9 @@ func (l *linter) coverCandidates(p *policy, kind string, a *dnf.Alternative) []c
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b coverCandidate) int { return cmp.Compare(a.policy.inputOrder, b.policy.inputOrder) })
+	slices.SortStableFunc(out, func(a, b coverCandidate) int {
+		return cmp.Compare(a.policy.inputOrder, b.policy.inputOrder)
+	})
 	return slices.CompactFunc(out, func(a, b coverCandidate) bool { return a.Alternative == b.Alternative })
 }
 
@@ -209,7 +219,9 @@ func (l *linter) checkPossiblyShadowed(pr prover, p *policy, rule int, redundant
 }
 
 // difference tells whether a request was found that only this rule matches, and else how many it matches.
-func (c *requestSample) findExclusiveMatch(p *policy, rule int, redundant func(*policy, int) bool) (matters bool, matched int) {
+func (c *requestSample) findExclusiveMatch(
+	p *policy, rule int, redundant func(*policy, int) bool,
+) (matters bool, matched int) {
 	for _, r := range c.requests {
 		mine, others := false, false
 		for _, m := range c.matchers {
@@ -230,7 +242,9 @@ func (c *requestSample) findExclusiveMatch(p *policy, rule int, redundant func(*
 }
 
 // apartFromAll proves for one alternative of a rule that no other rule matches any of its requests.
-func (pr prover) isDisjointFromOtherRules(p *policy, rule int, members []*policy, redundant func(*policy, int) bool) bool {
+func (pr prover) isDisjointFromOtherRules(
+	p *policy, rule int, members []*policy, redundant func(*policy, int) bool,
+) bool {
 	return slices.ContainsFunc(p.ruleAlternatives(rule), func(a *dnf.Alternative) bool {
 		for _, o := range members {
 			for i := range o.alternatives {

@@ -16,8 +16,9 @@ func (l *linter) checkStructure() {
 	for _, p := range l.policies {
 		rules := p.Spec.GetRules()
 		if len(rules) == 0 && !p.isAllow() {
-			l.report(p, "deny-without-rules", "spec", fmt.Sprintf("a %s policy without rules matches no requests", p.action()), "use rules: [{}] to match "+
-				"every request")
+			l.report(p, "deny-without-rules", "spec",
+				fmt.Sprintf("a %s policy without rules matches no requests", p.action()), "use rules: [{}] to match "+
+					"every request")
 		}
 		l.checkAction(p)
 		l.checkSplitRules(p)
@@ -54,9 +55,12 @@ func (p *policy) nameImpliesDeny() bool {
 	negative := slices.ContainsFunc(p.alternatives, func(a dnf.Alternative) bool {
 		return slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return len(t.NotValues) > 0 })
 	})
-	everything := slices.ContainsFunc(p.Spec.GetRules(), func(r *securityv1beta1.Rule) bool { return ruleSections(r) == "" })
+	everything := slices.ContainsFunc(p.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
+		return ruleSections(r) == ""
+	})
 	return has("deny block forbid reject") && (negative || everything ||
-		!has("allow except but unless only other others rest default all non not no without cross external outside unauthenticated unauthorized unauthorised anonymous unknown"))
+		!has("allow except but unless only other others rest default all non not no without cross external outside "+
+			"unauthenticated unauthorized unauthorised anonymous unknown"))
 }
 
 // dashes looks for a rule that fell apart: neighbours that have no part in common.
@@ -64,7 +68,9 @@ func (l *linter) checkSplitRules(p *policy) {
 	rules := p.Spec.GetRules()
 	for i := 0; i+1 < len(rules); i++ {
 		first, second := ruleSections(rules[i]), ruleSections(rules[i+1])
-		if first == "" || second == "" || slices.ContainsFunc(strings.Fields(second), func(part string) bool { return slices.Contains(strings.Fields(first), part) }) {
+		if first == "" || second == "" || slices.ContainsFunc(strings.Fields(second), func(part string) bool {
+			return slices.Contains(strings.Fields(first), part)
+		}) {
 			continue
 		}
 		if p.isAllow() && (isPublicEndpointRule(rules[i]) || isPublicEndpointRule(rules[i+1])) {
@@ -74,16 +80,18 @@ func (l *linter) checkSplitRules(p *policy) {
 			continue // whoever explains a rule by itself means one
 		}
 		l.report(p, "rules-or-trap", fmt.Sprintf("spec.rules[%d]", i+1),
-			fmt.Sprintf("a request only has to match one of these two rules: rules[%d] %s; rules[%d] %s", i, p.describePartialRule(first), i+1, p.describePartialRule(second)),
+			fmt.Sprintf("a request only has to match one of these two rules: rules[%d] %s; rules[%d] %s", i,
+				p.describePartialRule(first), i+1, p.describePartialRule(second)),
 			fmt.Sprintf("to require both, remove the dash before %q so that it becomes part of rules[%d]; if "+
 				"matching either rule is intended, put the rules in separate policies", strings.Fields(second)[0], i))
 	}
 }
 
 // publicWords are words in paths that everybody may ask for: probes, logins, what browsers fetch by themselves.
-var publicPathPattern = regexp.MustCompile(`(?i)(^|[/._-])(public|health|healthz|healthcheck|healthy|live|livez|liveness|alive|ready|readyz|readiness|startup|ping|status|version|metrics|` +
-	`actuator|prometheus|stats|heartbeat|probe|probes|healthchecks|isalive|index|manifest|acme-challenge|` +
-	`login|logout|signin|signup|register|auth|oauth|oauth2|sso|saml|callback|token|dex|well-known|jwks|keys|static|assets|css|js|img|images|fonts|favicon|robots|sitemap|docs|swagger|openapi|webhook|webhooks|hooks)([/._*-]|$)`)
+var publicPathPattern = regexp.MustCompile(
+	`(?i)(^|[/._-])(public|health|healthz|healthcheck|healthy|live|livez|liveness|alive|ready|readyz|readiness|startup|ping|status|version|metrics|` +
+		`actuator|prometheus|stats|heartbeat|probe|probes|healthchecks|isalive|index|manifest|acme-challenge|` +
+		`login|logout|signin|signup|register|auth|oauth|oauth2|sso|saml|callback|token|dex|well-known|jwks|keys|static|assets|css|js|img|images|fonts|favicon|robots|sitemap|docs|swagger|openapi|webhook|webhooks|hooks)([/._*-]|$)`)
 
 // scraped are the ports of Istio's probes and metrics, and those that Prometheus's exporters mostly have. Who scrapes them is seldom in the mesh.
 const scrapePorts = "15014 15020 15021 15090 9090 9091 9100 9102 9464"
@@ -99,7 +107,9 @@ func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 			return false
 		}
 		if ports := to.GetOperation().GetPorts(); len(paths) == 0 && len(ports) > 0 {
-			return !allMatch(ports, func(port string) bool { return slices.Contains(strings.Fields(scrapePorts), port) })
+			return !allMatch(ports, func(port string) bool {
+				return slices.Contains(strings.Fields(scrapePorts), port)
+			})
 		}
 		known := 0
 		for _, path := range paths {
@@ -152,7 +162,8 @@ func (l *linter) checkOnlyExceptions(p *policy, i int) {
 		return
 	}
 	for _, a := range p.alternatives {
-		if a.RuleIndex != i || len(a.Constraints) == 0 || slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return len(t.Values) > 0 || slices.Equal(t.NotValues, []string{"*"}) }) {
+		if a.RuleIndex != i || len(a.Constraints) == 0 || slices.ContainsFunc(a.Constraints,
+			func(t dnf.Constraint) bool { return len(t.Values) > 0 || slices.Equal(t.NotValues, []string{"*"}) }) {
 			continue // that a request has no token, or no such header, is something that is said of it
 		}
 		if !slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return !p.hasRulesForExceptions(&t) }) {
@@ -166,8 +177,9 @@ func (l *linter) checkOnlyExceptions(p *policy, i int) {
 			}
 			names = append(names, name)
 		}
-		l.report(p, "only-exceptions", a.Constraints[0].NotField, fmt.Sprintf("the rule has only negative fields (%s), so "+
-			"it allows all other requests from any client", strings.Join(names, ", ")),
+		l.report(p, "only-exceptions", a.Constraints[0].NotField,
+			fmt.Sprintf("the rule has only negative fields (%s), so "+
+				"it allows all other requests from any client", strings.Join(names, ", ")),
 			"list the requests to allow, or use a DENY policy for the exceptions")
 		return
 	}
@@ -177,7 +189,9 @@ func (l *linter) checkOnlyExceptions(p *policy, i int) {
 func (p *policy) hasRulesForExceptions(t *dnf.Constraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
 		return slices.ContainsFunc(p.alternatives, func(a dnf.Alternative) bool {
-			return slices.ContainsFunc(a.Constraints, func(o dnf.Constraint) bool { return o.Dimension == t.Dimension && slices.Contains(o.Values, v) })
+			return slices.ContainsFunc(a.Constraints, func(o dnf.Constraint) bool {
+				return o.Dimension == t.Dimension && slices.Contains(o.Values, v)
+			})
 		})
 	})
 }
@@ -188,7 +202,8 @@ func (l *linter) checkContradictions(p *policy) {
 	for i := range p.alternatives {
 		a := &p.alternatives[i]
 		if reason, field := pr.findContradiction(a); reason != "" {
-			l.report(p, "matches-nothing", field, fmt.Sprintf("%s: %s, %s", a.LocationInPolicy(), reason, p.consequence()), "remove one of the conflicting "+
+			l.report(p, "matches-nothing", field, fmt.Sprintf("%s: %s, %s", a.LocationInPolicy(), reason,
+				p.consequence()), "remove one of the conflicting "+
 				"conditions, or the whole rule")
 		}
 	}
@@ -208,14 +223,17 @@ func (pr prover) findContradiction(a *dnf.Alternative) (reason, field string) {
 			}
 			excluded := allMatch(t.Values, func(v string) bool {
 				return anyMatch(o.NotValues, func(n string) bool {
-					return sameValueSyntax(t, o, a, a) && pr.valueCovers(o, n, t, v, a.Policy().Namespace) || pr.isValueExcluded(t, o, a, n, v)
+					return sameValueSyntax(t, o, a, a) && pr.valueCovers(o, n, t, v, a.Policy().Namespace) ||
+						pr.isValueExcluded(t, o, a, n, v)
 				})
 			})
 			if excluded && (isSingleValued(t.Dimension) || i == j) && len(o.NotValues) > 0 {
-				return fmt.Sprintf("every value of %s (%s) is excluded by %s", t.Name, quoteList(t.Values), negativeFieldName(o)), o.NotField
+				return fmt.Sprintf("every value of %s (%s) is excluded by %s", t.Name, quoteList(t.Values),
+					negativeFieldName(o)), o.NotField
 			}
 			if j > i && len(o.Values) > 0 && isSingleValued(t.Dimension) && pr.constraintsDisjoint(t, o, a) {
-				return fmt.Sprintf("no client matches both %s (%s) and %s (%s)", t.Name, quoteList(t.Values), o.Name, quoteList(o.Values)), o.Field
+				return fmt.Sprintf("no client matches both %s (%s) and %s (%s)", t.Name, quoteList(t.Values), o.Name,
+					quoteList(o.Values)), o.Field
 			}
 		}
 	}
@@ -242,10 +260,12 @@ func (pr prover) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.Alternative) b
 	return allMatch(t.Values, func(v string) bool {
 		return allMatch(o.Values, func(w string) bool {
 			if r := pr.exactRequests(t, v); r != nil {
-				return pr.countMatches(dnf.Constraint{Name: o.Name, Dimension: o.Dimension, Values: []string{w}}, a, r) == 0
+				return pr.countMatches(dnf.Constraint{Name: o.Name, Dimension: o.Dimension, Values: []string{w}},
+					a, r) == 0
 			}
 			if r := pr.exactRequests(o, w); r != nil {
-				return pr.countMatches(dnf.Constraint{Name: t.Name, Dimension: t.Dimension, Values: []string{v}}, a, r) == 0
+				return pr.countMatches(dnf.Constraint{Name: t.Name, Dimension: t.Dimension, Values: []string{v}},
+					a, r) == 0
 			}
 			return sameValueSyntax(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
 		})
@@ -315,7 +335,8 @@ func (l *linter) checkAdditiveAllows() {
 				}
 				reportCount++
 				l.report(p, "allow-policies-add-up", "spec.rules[0]", fmt.Sprintf("a request only has to match one "+
-					"ALLOW policy: this one %s; %s %s", p.describePartialRule(mine), o.name(), p.describePartialRule(theirs)),
+					"ALLOW policy: this one %s; %s %s", p.describePartialRule(mine), o.name(),
+					p.describePartialRule(theirs)),
 					"to restrict both clients and operations, put \"from\" and \"to\" in the same rule of one policy")
 			}
 		}

@@ -75,7 +75,8 @@ func (x fieldValue) report(l *linter, rule, text, hint string) bool {
 // instead reports a value, and offers others in its place.
 func (x fieldValue) reportWithReplacement(l *linter, rule, text string, values ...string) {
 	edit := Edit{x.field, values}
-	l.proposeEdit(x.report(l, rule, text, "did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"), x.policy, x.field, values...)
+	l.proposeEdit(x.report(l, rule, text, "did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"),
+		x.policy, x.field, values...)
 }
 
 // consequence says what comes of a value that never matches.
@@ -105,9 +106,11 @@ func (l *linter) checkInnerWildcard(x fieldValue) bool {
 	}) {
 		return true // another value does what this one was to do, which duplicates says
 	}
-	text := fmt.Sprintf("%q: * is a wildcard only at the start or end of a value and is matched literally here, %s", v, x.consequence())
+	text := fmt.Sprintf("%q: * is a wildcard only at the start or end of a value and is matched literally here, %s", v,
+		x.consequence())
 	if both {
-		text = fmt.Sprintf("%q: a value can have only one wildcard, and the trailing * is matched literally, %s", v, x.consequence())
+		text = fmt.Sprintf("%q: a value can have only one wildcard, and the trailing * is matched literally, %s", v,
+			x.consequence())
 	}
 	if as := wildcardsToTemplate(v); as != "" {
 		x.reportWithReplacement(l, "middle-wildcard", text, as)
@@ -145,15 +148,19 @@ var namePattern = regexp.MustCompile(`^[a-z0-9*]([-a-z0-9.*]*[a-z0-9*])?$`)
 func (l *linter) checkPrincipal(x fieldValue) {
 	v := x.value
 	never := fmt.Sprintf("%q is not a valid principal, %s", v, x.consequence())
-	form := "use <trust domain>/ns/<namespace>/sa/<service account>, for example cluster.local/ns/" + x.policy.Namespace + "/sa/web"
+	form := "use <trust domain>/ns/<namespace>/sa/<service account>, for example cluster.local/ns/" +
+		x.policy.Namespace + "/sa/web"
 	parts := strings.Split(v, "/")
 	_, address := parseCIDR(v)
 	switch {
 	case address:
-		x.report(l, "principal-form", fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.consequence()), "move it to ipBlocks")
+		x.report(l, "principal-form", fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.consequence()),
+			"move it to ipBlocks")
 		return
 	case strings.HasPrefix(v, "spiffe://"):
-		x.reportWithReplacement(l, "principal-form", fmt.Sprintf("%q must not start with spiffe:// because Istio adds that prefix, %s", v, x.consequence()), strings.TrimPrefix(v, "spiffe://"))
+		x.reportWithReplacement(l, "principal-form",
+			fmt.Sprintf("%q must not start with spiffe:// because Istio adds that prefix, %s", v, x.consequence()),
+			strings.TrimPrefix(v, "spiffe://"))
 		return
 	case v == "*":
 		return
@@ -184,22 +191,25 @@ func (l *linter) checkPrincipal(x fieldValue) {
 		case strings.HasPrefix(v, "ns/"), strings.HasPrefix(v, "/"):
 			x.reportWithReplacement(l, "principal-form", never, l.set.TrustDomains()[0]+"/"+strings.TrimPrefix(v, "/"))
 		case len(parts) == 3 && parts[1] == "ns" && parts[2] != "*":
-			x.report(l, "wide-principal", fmt.Sprintf("%q also matches other namespaces with the same prefix", v), "to match a single namespace, "+
-				"end its name with a slash: "+strings.TrimSuffix(v, "*")+"/*")
+			x.report(l, "wide-principal", fmt.Sprintf("%q also matches other namespaces with the same prefix", v),
+				"to match a single namespace, "+
+					"end its name with a slash: "+strings.TrimSuffix(v, "*")+"/*")
 		default:
 			l.checkTrustDomain(x, parts[0])
 		}
 		return
 	}
 	switch {
-	case len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa" && parts[0] != "" && namePattern.MatchString(parts[2]) && namePattern.MatchString(parts[4]):
+	case len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa" && parts[0] != "" &&
+		namePattern.MatchString(parts[2]) && namePattern.MatchString(parts[4]):
 		l.checkTrustDomain(x, parts[0])
 	case len(parts) == 4 && parts[0] == "ns" && parts[2] == "sa":
 		x.reportWithReplacement(l, "principal-form", never, "cluster.local/"+v)
 	case len(parts) == 5 && parts[0] == "" && parts[1] == "ns":
 		x.reportWithReplacement(l, "principal-form", never, "cluster.local"+v)
 	case len(parts) == 2 && namePattern.MatchString(parts[0]) && namePattern.MatchString(parts[1]):
-		x.report(l, "principal-form", never, fmt.Sprintf("move it to serviceAccounts, or use cluster.local/ns/%s/sa/%s", parts[0], parts[1]))
+		x.report(l, "principal-form", never,
+			fmt.Sprintf("move it to serviceAccounts, or use cluster.local/ns/%s/sa/%s", parts[0], parts[1]))
 	case len(parts) == 1 && namePattern.MatchString(v):
 		x.report(l, "principal-form", never, fmt.Sprintf("move it to serviceAccounts or namespaces, or use "+
 			"cluster.local/ns/%s/sa/%s", x.policy.Namespace, v))
@@ -217,8 +227,9 @@ func (l *linter) checkTrustDomain(x fieldValue, domain string) {
 	}
 	if domain == "cluster.local" {
 		if strings.HasSuffix(v, "*") && strings.Count(v, "/") != 4 {
-			x.reportWithReplacement(l, "trust-domain", fmt.Sprintf("%q: cluster.local is an alias for the mesh's trust domain (%s) "+
-				"only in a full principal, not in a prefix, %s", v, known[0], x.consequence()),
+			x.reportWithReplacement(l, "trust-domain",
+				fmt.Sprintf("%q: cluster.local is an alias for the mesh's trust domain (%s) "+
+					"only in a full principal, not in a prefix, %s", v, known[0], x.consequence()),
 				known[0]+strings.TrimPrefix(v, domain))
 		}
 		return
@@ -254,7 +265,8 @@ func (l *linter) checkNamespace(x fieldValue) {
 func (l *linter) checkServiceAccount(x fieldValue) {
 	v := x.value
 	parts := strings.Split(v, "/")
-	if len(parts) <= 2 && !strings.Contains(v, "*") && namePattern.MatchString(parts[0]) && namePattern.MatchString(parts[len(parts)-1]) {
+	if len(parts) <= 2 && !strings.Contains(v, "*") && namePattern.MatchString(parts[0]) &&
+		namePattern.MatchString(parts[len(parts)-1]) {
 		return
 	}
 	hint := "use <service account> for one in namespace " + x.policy.Namespace + ", or <namespace>/<service account>"
@@ -262,7 +274,8 @@ func (l *linter) checkServiceAccount(x fieldValue) {
 		hint = "wildcards are not allowed here; use namespaces, or principals such as cluster.local/ns/<namespace>/*"
 	}
 	text := fmt.Sprintf("%q is not a valid service account", v)
-	if parts = strings.Split(strings.TrimPrefix(v, "spiffe://"), "/"); len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa" {
+	if parts = strings.Split(strings.TrimPrefix(v, "spiffe://"), "/"); len(parts) == 5 && parts[1] == "ns" &&
+		parts[3] == "sa" {
 		x.reportWithReplacement(l, "name-form", text, parts[2]+"/"+parts[4])
 	} else {
 		x.report(l, "name-form", text, hint)
@@ -283,7 +296,8 @@ func (l *linter) checkRequestPrincipal(x fieldValue) {
 }
 
 // methods of RFC 9110, RFC 5789 and WebDAV, which nearly all traffic keeps to.
-const standardMethods = " GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH PROPFIND PROPPATCH MKCOL COPY MOVE LOCK UNLOCK REPORT SEARCH QUERY PURGE "
+const standardMethods = " GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH PROPFIND PROPPATCH MKCOL COPY MOVE " +
+	"LOCK UNLOCK REPORT SEARCH QUERY PURGE "
 
 // grpcName is a service and its method, as in shop.Stock/List or /shop.Stock/*.
 var grpcMethodPattern = regexp.MustCompile(`^/?[A-Za-z_][A-Za-z0-9_.]*/([A-Za-z0-9_]+|\*)?$`)
@@ -298,14 +312,17 @@ func (l *linter) checkMethod(x fieldValue) {
 			"POST, %s", v, x.consequence()),
 			fmt.Sprintf("use paths: [%q]", "/"+strings.TrimPrefix(v, "/")))
 	case strings.ContainsAny(v, " ,|/"):
-		x.report(l, "method-form", fmt.Sprintf("%q is treated as a single method, %s", v, x.consequence()), "list each method as a "+
-			"separate value")
+		x.report(l, "method-form", fmt.Sprintf("%q is treated as a single method, %s", v, x.consequence()),
+			"list each method as a "+
+				"separate value")
 	case v != upper:
-		l.proposeEdit(l.reportWithSeverity(Warning, x.policy, "method-form", x.field, fmt.Sprintf("%q: methods are case-sensitive before "+
-			"Istio 1.29.9, 1.30.6 and 1.31.2, and clients send %s, %s", v, upper,
-			x.consequence()), "replace with "+upper), x.policy, x.field, upper)
+		l.proposeEdit(l.reportWithSeverity(Warning, x.policy, "method-form", x.field,
+			fmt.Sprintf("%q: methods are case-sensitive before "+
+				"Istio 1.29.9, 1.30.6 and 1.31.2, and clients send %s, %s", v, upper,
+				x.consequence()), "replace with "+upper), x.policy, x.field, upper)
 	case !strings.Contains(standardMethods, " "+v+" "):
-		l.reportWithSeverity(Warning, x.policy, "method-form", x.field, fmt.Sprintf("%q is not a standard HTTP method", v), "check the spelling")
+		l.reportWithSeverity(Warning, x.policy, "method-form", x.field,
+			fmt.Sprintf("%q is not a standard HTTP method", v), "check the spelling")
 	}
 }
 
@@ -314,13 +331,16 @@ func (l *linter) checkPort(x fieldValue) {
 	n, err := strconv.ParseUint(v, 10, 16)
 	switch {
 	case err != nil && strings.ContainsAny(v, "-,:"):
-		x.report(l, "port-form", fmt.Sprintf("invalid port %q: ranges and lists are not supported", v), "list each port as a separate value")
+		x.report(l, "port-form", fmt.Sprintf("invalid port %q: ranges and lists are not supported", v),
+			"list each port as a separate value")
 	case err != nil:
-		x.report(l, "port-form", fmt.Sprintf("%q is not a port number; port names are not supported", v), "use the port number that "+
-			"clients connect to, in quotes")
+		x.report(l, "port-form", fmt.Sprintf("%q is not a port number; port names are not supported", v),
+			"use the port number that "+
+				"clients connect to, in quotes")
 	case n == 0:
-		x.report(l, "port-form", "clients never connect to port 0, "+x.consequence(), "use the port number that clients "+
-			"connect to")
+		x.report(l, "port-form", "clients never connect to port 0, "+x.consequence(),
+			"use the port number that clients "+
+				"connect to")
 	}
 }
 
@@ -337,8 +357,9 @@ func (l *linter) checkIPRanges(p *policy, d dnf.Dimension, values []string, fiel
 		}
 		if prefix.Masked() != prefix {
 			x := fieldValue{p, v, fmt.Sprintf("%s[%d]", field, i), false, nil}
-			x.reportWithReplacement(l, "range-form", fmt.Sprintf("%q has host bits set beyond the /%d prefix, so it matches all of "+
-				"%s, not only the address %s", v, prefix.Bits(), prefix.Masked(), prefix.Addr()),
+			x.reportWithReplacement(l, "range-form",
+				fmt.Sprintf("%q has host bits set beyond the /%d prefix, so it matches all of "+
+					"%s, not only the address %s", v, prefix.Bits(), prefix.Masked(), prefix.Addr()),
 				prefix.Masked().String())
 		}
 		if prefix.Bits() == 0 {

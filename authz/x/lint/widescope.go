@@ -71,7 +71,9 @@ func (l *linter) checkSelectorDenyOnTCP(p *policy) {
 			ports = l.sidecarTCPPorts(p)
 		}
 		for _, service := range slices.Sorted(maps.Keys(ports)) {
-			closed := slices.DeleteFunc(slices.Clone(ports[service]), func(port string) bool { return !canMatchPort(a, port) })
+			closed := slices.DeleteFunc(slices.Clone(ports[service]), func(port string) bool {
+				return !canMatchPort(a, port)
+			})
 			if len(closed) == 0 {
 				continue
 			}
@@ -80,11 +82,14 @@ func (l *linter) checkSelectorDenyOnTCP(p *policy) {
 			if len(t.Values) == 0 {
 				field = t.NotField
 			}
-			if slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return !t.HTTPOnly && t.Dimension.Kind != dnf.Port }) {
+			if slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool {
+				return !t.HTTPOnly && t.Dimension.Kind != dnf.Port
+			}) {
 				effect = "denies every connection that matches its other conditions"
 			}
 			l.report(p, "l7-on-tcp-port", field, fmt.Sprintf("port %s of the pods of %s is not an HTTP port, so %s "+
-				"cannot be evaluated; on that port the rule %s", strings.Join(closed, " and "), service, t.Name, effect),
+				"cannot be evaluated; on that port the rule %s", strings.Join(closed, " and "), service,
+				t.Name, effect),
 				"limit the rule to the pods' HTTP ports with the ports field, or declare the port as HTTP "+
 					"(appProtocol: http) if it serves HTTP")
 			return
@@ -103,7 +108,9 @@ func (l *linter) sidecarTCPPorts(p *policy) map[string][]string {
 		}
 		pods := l.set.WorkloadsWithLabels(s.Namespace, s.Selector)
 		if len(pods) == 0 {
-			pods = []*istio.Workload{{Namespace: s.Namespace, Labels: s.Selector, Mode: l.set.NamespaceMode(s.Namespace)}}
+			pods = []*istio.Workload{
+				{Namespace: s.Namespace, Labels: s.Selector, Mode: l.set.NamespaceMode(s.Namespace)},
+			}
 		}
 		name := s.Object.String()
 		for _, w := range pods {

@@ -27,13 +27,15 @@ type CronJob struct {
 func (c *callerIndex) addCaller(o *object, w parsedWorkload) {
 	if o.Kind == "CronJob" {
 		if suspend := o.Spec.get("suspend"); suspend == nil || !strings.EqualFold(suspend.text, "true") {
-			c.cronJobs = append(c.cronJobs, CronJob{w.Namespace, w.Name, w.ServiceAccount, o.Spec.stringField("schedule")})
+			c.cronJobs = append(c.cronJobs,
+				CronJob{w.Namespace, w.Name, w.ServiceAccount, o.Spec.stringField("schedule")})
 		}
 	}
 	// A pod on the host network shares its address, and a finished pod's address may
 	// have been reused.
 	status := o.node.get("status")
-	if phase := status.stringField("phase"); o.Kind != "Pod" || w.pod.HostNetwork || phase == "Succeeded" || phase == "Failed" {
+	if phase := status.stringField("phase"); o.Kind != "Pod" || w.pod.HostNetwork || phase == "Succeeded" ||
+		phase == "Failed" {
 		return
 	}
 	addresses := []string{status.stringField("podIP")}

@@ -18,7 +18,9 @@ type objectDecoder struct {
 
 // at reports a problem on the line of a field.
 func (p *objectDecoder) errorAt(path, format string, args ...any) {
-	p.errs = append(p.errs, &Error{Place: Place{Line: p.root.lineOf(path)}, Field: path, Problem: fmt.Sprintf(format, args...)})
+	p.errs = append(p.errs, &Error{
+		Place: Place{Line: p.root.lineOf(path)}, Field: path, Problem: fmt.Sprintf(format, args...),
+	})
 }
 
 func itemPath(list string, i int) string { return list + "[" + strconv.Itoa(i) + "]" }

@@ -26,7 +26,8 @@ type Conflict struct {
 }
 
 func (t Conflict) String() string {
-	return fmt.Sprintf("%s has conflicting definitions at %s and %s", strings.Replace(ObjectName(t.Object), "//", "/", 1), t.First, t.Second)
+	return fmt.Sprintf("%s has conflicting definitions at %s and %s",
+		strings.Replace(ObjectName(t.Object), "//", "/", 1), t.First, t.Second)
 }
 
 // definition is where an object was first defined.
@@ -45,7 +46,8 @@ func (r *reader) checkDuplicate(o *object, same func(first int) bool) bool {
 	if same(o.firstDefinition.index) {
 		r.ignore(o.place, o.String(), fmt.Sprintf("is a duplicate of %s", o.firstDefinition))
 	} else {
-		o.objectDecoder.errorAt("metadata.name", "conflicts with the definition at %s; %s", o.firstDefinition, msgPassAppliedOnly)
+		o.objectDecoder.errorAt("metadata.name", "conflicts with the definition at %s; %s", o.firstDefinition,
+			msgPassAppliedOnly)
 		o.objectDecoder.errs[len(o.objectDecoder.errs)-1].conflictingFile = o.firstDefinition.File
 	}
 	return true
@@ -60,7 +62,8 @@ func samePolicy(a, b *istio.Policy) bool {
 func sameMeshConfig(a, b *meshconfig.MeshConfig) bool {
 	used := func(m *meshconfig.MeshConfig) proto.Message {
 		out := &meshconfig.MeshConfig{
-			RootNamespace: cmp.Or(m.GetRootNamespace(), "istio-system"), TrustDomain: cmp.Or(m.GetTrustDomain(), "cluster.local"),
+			RootNamespace:      cmp.Or(m.GetRootNamespace(), "istio-system"),
+			TrustDomain:        cmp.Or(m.GetTrustDomain(), "cluster.local"),
 			TrustDomainAliases: m.GetTrustDomainAliases(),
 		}
 		for _, p := range m.GetExtensionProviders() {
@@ -70,7 +73,8 @@ func sameMeshConfig(a, b *meshconfig.MeshConfig) bool {
 		}
 		return out
 	}
-	return proto.Equal(used(a), used(b)) && (&Set{MeshConfig: a}).PathNormalization() == (&Set{MeshConfig: b}).PathNormalization()
+	return proto.Equal(used(a), used(b)) &&
+		(&Set{MeshConfig: a}).PathNormalization() == (&Set{MeshConfig: b}).PathNormalization()
 }
 
 // meshLabels are the labels of a Namespace that say how it takes part in the mesh.
@@ -88,7 +92,10 @@ func (r *reader) checkNamespaceConsistent(o *object) bool {
 	}
 	if !r.set.mesh.conflictingNamespaces[name] {
 		r.set.mesh.conflictingNamespaces[name] = true
-		r.set.Conflicts = append(r.set.Conflicts, Conflict{istio.Object{Kind: "Namespace", Name: name}, o.firstDefinition.Place, o.place, "its labels are treated as unknown"})
+		r.set.Conflicts = append(r.set.Conflicts, Conflict{
+			istio.Object{Kind: "Namespace", Name: name}, o.firstDefinition.Place, o.place,
+			"its labels are treated as unknown",
+		})
 	}
 	return false
 }
@@ -107,10 +114,14 @@ func (r *reader) resolveServices() {
 		_, own := s.labels[labelUseWaypoint]
 		s.WaypointUnknown = !own && !r.set.mesh.hasNamespace(s.Namespace)
 		if other, duplicate := first[s.Object]; duplicate {
-			same := reflect.DeepEqual(m.Services[other.index], s.Service) && maps.Equal(other.targetPorts, s.targetPorts) && other.labels[labelIngressUseWaypoint] == s.labels[labelIngressUseWaypoint]
+			same := reflect.DeepEqual(m.Services[other.index], s.Service) &&
+				maps.Equal(other.targetPorts, s.targetPorts) &&
+				other.labels[labelIngressUseWaypoint] == s.labels[labelIngressUseWaypoint]
 			if !same && !reported[s.Object] {
 				reported[s.Object] = true
-				r.set.Conflicts = append(r.set.Conflicts, Conflict{s.Object, other.place, s.place, "requests to this Service cannot be evaluated"})
+				r.set.Conflicts = append(r.set.Conflicts, Conflict{
+					s.Object, other.place, s.place, "requests to this Service cannot be evaluated",
+				})
 			}
 			continue
 		}
@@ -137,7 +148,8 @@ func (r *reader) resolveWorkloads() {
 			continue
 		}
 		w.Waypoint = r.set.mesh.resolveWaypoint(w.Namespace, w.Labels)
-		if w.Mode = r.set.mesh.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" && r.set.mesh.isClassicGateway(w.Labels) {
+		if w.Mode = r.set.mesh.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" &&
+			r.set.mesh.isClassicGateway(w.Labels) {
 			w.Gateway, w.Mode = true, istio.HasSidecar
 		}
 		known := false
@@ -151,8 +163,9 @@ func (r *reader) resolveWorkloads() {
 		case 0:
 			places[key] = w.place
 		case 1:
-			r.set.Conflicts = append(r.set.Conflicts, Conflict{workloadObject(w.Namespace, w.Name), places[key], w.place, "its pods may match either " +
-				"definition"})
+			r.set.Conflicts = append(r.set.Conflicts,
+				Conflict{workloadObject(w.Namespace, w.Name), places[key], w.place, "its pods may match either " +
+					"definition"})
 		}
 		versions[key] = append(versions[key], len(m.Workloads))
 		m.Workloads = append(m.Workloads, w.Workload)

@@ -16,8 +16,11 @@ func TestReadTextEncodings(t *testing.T) {
 		utf16be = binary.BigEndian.AppendUint16(utf16be, unit)
 	}
 	for name, data := range map[string][]byte{
-		"UTF-8": []byte(text), "with a mark": []byte("\ufeff" + text), "UTF-16 LE": utf16le, "UTF-16 BE": utf16be, "LE without a mark": utf16le[2:], "BE without a mark": utf16be[2:],
-		"CRLF": []byte(strings.ReplaceAll(text, "\n", "\r\n")), "CR": []byte(strings.ReplaceAll("{apiVersion: v1, kind: Namespace, metadata: {name: a}}\n---\n"+text, "\n", "\r")),
+		"UTF-8": []byte(text), "with a mark": []byte("\ufeff" + text), "UTF-16 LE": utf16le, "UTF-16 BE": utf16be,
+		"LE without a mark": utf16le[2:], "BE without a mark": utf16be[2:],
+		"CRLF": []byte(strings.ReplaceAll(text, "\n", "\r\n")),
+		"CR": []byte(strings.ReplaceAll("{apiVersion: v1, kind: Namespace, metadata: {name: a}}\n---\n"+text,
+			"\n", "\r")),
 	} {
 		set, err := Read([]Source{{Name: "p.yaml", Data: data}}, Options{})
 		if err != nil || len(set.Policies) != 1 || set.Policies[0].Name != "one" {
@@ -25,7 +28,8 @@ func TestReadTextEncodings(t *testing.T) {
 		}
 	}
 	for _, file := range []string{"p.yaml", "p.json"} {
-		if _, err := Read([]Source{{Name: file, Data: []byte("{\"kind\": \"caf\xe9\"}")}}, Options{}); err == nil || !strings.Contains(err.Error(), "UTF-8") {
+		if _, err := Read([]Source{{Name: file, Data: []byte("{\"kind\": \"caf\xe9\"}")}}, Options{}); err == nil ||
+			!strings.Contains(err.Error(), "UTF-8") {
 			t.Errorf("%s in Latin-1: %v", file, err)
 		}
 	}
@@ -33,7 +37,8 @@ func TestReadTextEncodings(t *testing.T) {
 
 // What a copy from an editor or a web page leaves behind is named; the YAML parser's own message does not say it.
 func TestPasteArtifactsAreDiagnosed(t *testing.T) {
-	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: shop}\nspec:\n  action: DENY\n  rules: [{}]\n"
+	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: " +
+		"shop}\nspec:\n  action: DENY\n  rules: [{}]\n"
 	for _, c := range []struct{ text, want string }{
 		{strings.Replace(policy, "  action", "\taction", 1), "p.yaml:5: document 1: invalid YAML: the line is " +
 			"indented with a tab"},
@@ -42,9 +47,13 @@ func TestPasteArtifactsAreDiagnosed(t *testing.T) {
 		{strings.Replace(policy, "  action", "\u00a0\u00a0action", 1), "p.yaml:5: document 1: invalid YAML: the line " +
 			"contains a no-break space"},
 		{"```yaml\n" + policy + "```\n", "p.yaml:1: document 1: invalid YAML: the line is a Markdown code fence"},
-		{"# note:\u00a0see ``` there\n" + strings.Replace(policy, "[{}]", "[{}", 1), "p.yaml:6: document 1: invalid YAML: did not find expected"}, // neither is the cause
+		{
+			"# note:\u00a0see ``` there\n" + strings.Replace(policy, "[{}]", "[{}", 1),
+			"p.yaml:6: document 1: invalid YAML: did not find expected",
+		}, // neither is the cause
 	} {
-		if _, err := Read([]Source{{Name: "p.yaml", Data: []byte(c.text)}}, Options{}); err == nil || !strings.HasPrefix(err.Error(), c.want) {
+		if _, err := Read([]Source{{Name: "p.yaml", Data: []byte(c.text)}}, Options{}); err == nil ||
+			!strings.HasPrefix(err.Error(), c.want) {
 			t.Errorf("%q:\n%v, want %s", c.text, err, c.want)
 		}
 	}

@@ -107,7 +107,8 @@ func isEnvoyConfig(n *node) bool {
 	if n.kind == kindList {
 		return len(n.items) > 0 && (isListener(n.items[0]) || isChain(n.items[0]) || isFilter(n.items[0]))
 	}
-	return n.get("configs") != nil || n.get("resources") != nil && n.get("kind") == nil || isListener(n) || isChain(n) || isFilter(n)
+	return n.get("configs") != nil || n.get("resources") != nil && n.get("kind") == nil || isListener(n) ||
+		isChain(n) || isFilter(n)
 }
 
 // isChain tells a filter chain, or what waypoint authz convert prints.
@@ -119,11 +120,13 @@ func isFilter(n *node) bool {
 		return false
 	}
 	url := n.stringField("@type")
-	return n.protoField("typed_config") != nil || strings.HasSuffix(url, "/"+typeHTTPRBAC) || strings.HasSuffix(url, "/"+typeNetworkRBAC)
+	return n.protoField("typed_config") != nil || strings.HasSuffix(url, "/"+typeHTTPRBAC) ||
+		strings.HasSuffix(url, "/"+typeNetworkRBAC)
 }
 
 func isListener(n *node) bool {
-	return n.get("kind") == nil && (n.protoField("filter_chains") != nil || strings.HasSuffix(n.stringField("@type"), "/envoy.config.listener.v3.Listener") ||
+	return n.get("kind") == nil && (n.protoField("filter_chains") != nil ||
+		strings.HasSuffix(n.stringField("@type"), "/envoy.config.listener.v3.Listener") ||
 		n.protoField("listener_filters") != nil || n.protoField("default_filter_chain") != nil)
 }
 
@@ -161,7 +164,8 @@ func (n *node) containsType(name string) bool {
 	if strings.HasSuffix(n.stringField("@type"), "/"+name) || strings.HasSuffix(n.protoString("type_url"), "/"+name) {
 		return true
 	}
-	return slices.ContainsFunc(n.items, func(i *node) bool { return i.containsType(name) }) || slices.ContainsFunc(n.members, func(m objectMember) bool { return m.value.containsType(name) })
+	return slices.ContainsFunc(n.items, func(i *node) bool { return i.containsType(name) }) ||
+		slices.ContainsFunc(n.members, func(m objectMember) bool { return m.value.containsType(name) })
 }
 
 // envoyReader collects the chains of one document.
@@ -187,7 +191,10 @@ func (r *reader) readEnvoyConfig(at Place, n *node) {
 	case isChain(n):
 		e.readChain("", 0, n)
 	case isFilter(n):
-		e.readChain("", 0, &node{line: n.line, kind: kindObject, members: []objectMember{{"filters", n.line, &node{line: n.line, kind: kindList, items: []*node{n}}}}})
+		e.readChain("", 0, &node{
+			line: n.line, kind: kindObject,
+			members: []objectMember{{"filters", n.line, &node{line: n.line, kind: kindList, items: []*node{n}}}},
+		})
 	case n.get("configs") != nil:
 		for _, c := range n.protoList("configs") {
 			e.readDumpSection(c)
@@ -252,7 +259,9 @@ func (e *envoyReader) placeOf(n *node) Place {
 }
 
 func (e *envoyReader) addError(n *node, field, format string, args ...any) {
-	e.objectDecoder.errs = append(e.objectDecoder.errs, &Error{Place: e.placeOf(n), Field: field, Problem: fmt.Sprintf(format, args...)})
+	e.objectDecoder.errs = append(e.objectDecoder.errs, &Error{
+		Place: e.placeOf(n), Field: field, Problem: fmt.Sprintf(format, args...),
+	})
 }
 
 const (
@@ -281,7 +290,8 @@ func (e *envoyReader) readFilters(chain *Chain, filters []*node) {
 			f.Network = &networkv3.RBAC{}
 			e.decodeFilterConfig(at, f.config, f.Network)
 		case typeHTTPConnectionManager:
-			chain.HTTP, chain.PathOptions, chain.HasPerRouteRBAC = true, pathOptions(f.config), f.config.containsType(typeRBACPerRoute)
+			chain.HTTP, chain.PathOptions, chain.HasPerRouteRBAC = true, pathOptions(f.config),
+				f.config.containsType(typeRBACPerRoute)
 			chain.Filters = append(chain.Filters, f)
 			e.readFilters(chain, f.config.protoList("http_filters"))
 			continue

@@ -19,7 +19,9 @@ const GatewayNameLabel = "gateway.networking.k8s.io/gateway-name"
 const annotationInjectTemplates = "inject.istio.io/templates"
 
 // classic are the values that Istio's own manifests and the names in its documentation give the labels istio, and with "istio-" before them app.
-var classicGatewayNames = []string{"ingressgateway", "egressgateway", "eastwestgateway", "ingress", "egress", "ingress-gateway", "egress-gateway"}
+var classicGatewayNames = []string{
+	"ingressgateway", "egressgateway", "eastwestgateway", "ingress", "egress", "ingress-gateway", "egress-gateway",
+}
 
 // IsGateway tells whether pods with some labels are those of an ingress or egress gateway.
 func (s *Set) IsGateway(namespace string, podLabels map[string]string) bool {
@@ -47,19 +49,25 @@ func (s *Set) GatewayLabels(namespace, name string) map[string]string {
 // SelectsGateway tells whether a selector is for the pods of an ingress or egress Gateway of a namespace.
 func (s *Set) SelectsGateway(namespace string, selector map[string]string) bool {
 	return slices.ContainsFunc(s.Mesh.Gateways, func(g istio.Gateway) bool {
-		return g.Namespace == namespace && !g.IsWaypoint() && matchesSelector(selector, s.GatewayLabels(g.Namespace, g.Name))
+		return g.Namespace == namespace && !g.IsWaypoint() &&
+			matchesSelector(selector, s.GatewayLabels(g.Namespace, g.Name))
 	})
 }
 
 func (m *meshState) isClassicGateway(podLabels labels) bool {
-	return slices.Contains(classicGatewayNames, podLabels["istio"]) || strings.Contains(podLabels["istio"], "gateway") || isGatewayName(podLabels["app"]) || isGatewayName(podLabels["app.kubernetes.io/name"]) ||
-		isGatewayName(podLabels["asm"]) || slices.ContainsFunc(m.classicGatewaySelectors, func(selector labels) bool { return matchesSelector(selector, podLabels) })
+	return slices.Contains(classicGatewayNames, podLabels["istio"]) ||
+		strings.Contains(podLabels["istio"], "gateway") || isGatewayName(podLabels["app"]) ||
+		isGatewayName(podLabels["app.kubernetes.io/name"]) ||
+		isGatewayName(podLabels["asm"]) || slices.ContainsFunc(m.classicGatewaySelectors, func(selector labels) bool {
+		return matchesSelector(selector, podLabels)
+	})
 }
 
 // isGatewayName knows Istio's names, and those that people make of them, such as internal-ingressgateway. Nobody else writes these words as one.
 func isGatewayName(name string) bool {
 	rest, isIstio := strings.CutPrefix(name, "istio-")
-	return isIstio && slices.Contains(classicGatewayNames, rest) || strings.Contains(name, "ingressgateway") || strings.Contains(name, "egressgateway")
+	return isIstio && slices.Contains(classicGatewayNames, rest) || strings.Contains(name, "ingressgateway") ||
+		strings.Contains(name, "egressgateway")
 }
 
 // IsGatewayAccount tells whether the service account has a name that Istio's own manifests give that of a gateway.

@@ -84,12 +84,14 @@ func (w *walker) followFlux(root, file, dir string, text []byte) {
 		if target == "" {
 			k := SkippedInput{
 				File: file, Line: d.place.Line, scopes: []skipScope{{namespace: literalOrEmpty(namespace)}},
-				Reason: "has a Flux Kustomization whose path " + cmp.Or(spec.stringField("path"), "./") + " is not in this repository",
+				Reason: "has a Flux Kustomization whose path " + cmp.Or(spec.stringField("path"), "./") +
+					" is not in this repository",
 			}
 			if source.stringField("kind") == "GitRepository" && source.stringField("name") == "flux-system" {
 				// If the top of the path exists, the input has the repository, and
 				// Flux has nothing to apply either.
-				top, _, _ := strings.Cut(filepath.ToSlash(filepath.Clean(strings.TrimLeft(spec.stringField("path"), "/"))), "/")
+				top, _, _ := strings.Cut(filepath.ToSlash(filepath.Clean(strings.TrimLeft(spec.stringField("path"),
+					"/"))), "/")
 				if placeholderPattern.MatchString(spec.stringField("path")) || w.resolveFluxPath(root, dir, top) == "" {
 					k.Impact = ImpactUnknown
 				}
@@ -188,7 +190,8 @@ func (w *walker) namespacesOfFiles() map[string][]string {
 // noteUnlisted records a policy file that the kustomization next to it does not
 // list. The file is still read, because it may be applied in another way.
 func (w *walker) recordUnlisted(file string) {
-	if !w.reader.options.Repository || readKustomization(filepath.Dir(file)) == nil || !hasPolicies(readFileWithinLimit(file)) {
+	if !w.reader.options.Repository || readKustomization(filepath.Dir(file)) == nil ||
+		!hasPolicies(readFileWithinLimit(file)) {
 		return
 	}
 	w.enqueue(func(r *reader) {
@@ -210,7 +213,8 @@ func withNamespace(n *node, namespace string) *node {
 	if namespace == "" || metadata == nil || metadata.kind != kindObject {
 		return n
 	}
-	return withMember(n, "metadata", withMember(metadata, field, &node{line: metadata.line, kind: kindString, text: namespace}))
+	return withMember(n, "metadata",
+		withMember(metadata, field, &node{line: metadata.line, kind: kindString, text: namespace}))
 }
 
 // withMember returns a copy of an object in which a member has another value.

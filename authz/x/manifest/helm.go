@@ -12,7 +12,8 @@ import (
 
 var (
 	// controlLine matches a line with only a template action that prints nothing.
-	controlLinePattern = regexp.MustCompile(`(?m)^[ \t]*\{\{-? *(if|else|end|with|range|/\*|\$\w+ :?=)[^}]*\}\}[ \t\r]*$`)
+	controlLinePattern = regexp.MustCompile(
+		`(?m)^[ \t]*\{\{-? *(if|else|end|with|range|/\*|\$\w+ :?=)[^}]*\}\}[ \t\r]*$`)
 	// outputLine matches a line with only an action that can print any YAML.
 	outputLinePattern = regexp.MustCompile(`(?m)^[ \t]*\{\{.*\}\}[ \t\r]*$`)
 	// valuesKey matches a use of .Values and captures the top-level key.
@@ -139,7 +140,8 @@ func isNonIstiodChartValues(file string, n *node) bool {
 		return false
 	}
 	p := parser{onError: func(int, string) {}}
-	if chart := p.parseYAML(readFileWithinLimit(filepath.Join(filepath.Dir(file), "Chart.yaml"))); chart.stringField("name") != "" {
+	if chart := p.parseYAML(readFileWithinLimit(filepath.Join(filepath.Dir(file),
+		"Chart.yaml"))); chart.stringField("name") != "" {
 		return !installsIstiod(chart.stringField("name"))
 	}
 	name := filepath.Base(filepath.Dir(file)) + "/" + filepath.Base(file)

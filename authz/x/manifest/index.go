@@ -48,7 +48,8 @@ func (s *Set) index() *setIndex {
 	x := &s.lazyIndex
 	x.once.Do(func() {
 		x.services, x.policies = map[istio.Object]int{}, map[string]int{}
-		x.policiesByScope, x.workloadPolicies, x.workloadsByNamespace = map[Scope][]int{}, map[string][]int{}, map[string][]int{}
+		x.policiesByScope, x.workloadPolicies, x.workloadsByNamespace = map[Scope][]int{}, map[string][]int{},
+			map[string][]int{}
 		for i := len(s.Mesh.Services) - 1; i >= 0; i-- { // of two of a name the first counts
 			x.services[s.Mesh.Services[i].Object] = i
 		}
@@ -79,13 +80,15 @@ func (s *Set) index() *setIndex {
 		}
 		x.authentications = map[string][]int{}
 		for i := range s.Authentications {
-			x.authentications[s.Authentications[i].Namespace] = append(x.authentications[s.Authentications[i].Namespace], i)
+			x.authentications[s.Authentications[i].Namespace] = append(
+				x.authentications[s.Authentications[i].Namespace], i)
 		}
 		x.gateways = map[string]int{}
 		for i := len(s.Mesh.Gateways) - 1; i >= 0; i-- {
 			x.gateways[s.Mesh.Gateways[i].Namespace+"/"+s.Mesh.Gateways[i].Name] = i
 		}
-		x.workloadsByLabel, x.servicesBySelector, x.waypoints = map[labelKey][]int{}, map[labelKey][]int{}, sync.OnceValue(s.findWaypoints)
+		x.workloadsByLabel, x.servicesBySelector, x.waypoints = map[labelKey][]int{}, map[labelKey][]int{},
+			sync.OnceValue(s.findWaypoints)
 		enter := func(by map[labelKey][]int, namespace string, labels map[string]string, i int) {
 			for name, value := range labels {
 				key := labelKey{namespace, name, value}
@@ -175,9 +178,13 @@ func (s *Set) WorkloadsWithLabels(namespace string, labels map[string]string) []
 // LeadsTo tells whether a Service of a namespace leads to pods that have some labels.
 func (s *Set) HasServiceSelecting(namespace string, labels map[string]string) bool {
 	if len(labels) == 0 {
-		return slices.ContainsFunc(s.Mesh.Services, func(one istio.Service) bool { return one.Namespace == namespace && len(one.Selector) > 0 })
+		return slices.ContainsFunc(s.Mesh.Services, func(one istio.Service) bool {
+			return one.Namespace == namespace && len(one.Selector) > 0
+		})
 	}
-	return slices.ContainsFunc(shortestLabelList(s.index().servicesBySelector, namespace, labels), func(i int) bool { return matchesSelector(labels, s.Mesh.Services[i].Selector) })
+	return slices.ContainsFunc(shortestLabelList(s.index().servicesBySelector, namespace, labels), func(i int) bool {
+		return matchesSelector(labels, s.Mesh.Services[i].Selector)
+	})
 }
 
 // gatewaysByNamespace is the release since which a policy for a Gateway has to be in its namespace, 1.25. Older ones find it by its name alone.
@@ -225,10 +232,18 @@ func (s *Set) Scopes(t *istio.Target) []Scope {
 		out = append(out, Scope{Object: o})
 	}
 	if t.Gateway.Name != "" {
-		out = append(out, Scope{Object: istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: t.Gateway.Namespace, Name: t.Gateway.Name}})
+		out = append(out, Scope{
+			Object: istio.Object{
+				Group: gatewayGroup, Kind: "Gateway", Namespace: t.Gateway.Namespace, Name: t.Gateway.Name,
+			},
+		})
 	}
 	if t.Workload == nil || t.Gateway.Name != "" {
-		out = append(out, Scope{Object: istio.Object{Group: gatewayGroup, Kind: "GatewayClass", Namespace: t.RootNamespace, Name: istio.WaypointClass}})
+		out = append(out, Scope{
+			Object: istio.Object{
+				Group: gatewayGroup, Kind: "GatewayClass", Namespace: t.RootNamespace, Name: istio.WaypointClass,
+			},
+		})
 	}
 	if w := t.Workload; w != nil {
 		labels := []string{""}

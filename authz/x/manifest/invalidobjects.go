@@ -30,20 +30,29 @@ func (r *reader) deferErrors(from int, n *node) {
 	}
 	kind := n.stringField("kind")
 	wrong := slices.Clone(r.errors[from:])
-	if !r.inRepository() || len(wrong) == 0 || slices.ContainsFunc(wrong, func(e *Error) bool { return e.conflictingFile != "" }) || mayAffectDecisions(n, wrong[0]) {
+	if !r.inRepository() || len(wrong) == 0 || slices.ContainsFunc(wrong, func(e *Error) bool {
+		return e.conflictingFile != ""
+	}) || mayAffectDecisions(n, wrong[0]) {
 		return
 	}
 	r.errors = r.errors[:from]
-	o := istio.Object{Group: r.kindHandlers[kind].group, Kind: kind, Namespace: r.namespaceOf(n), Name: n.get("metadata").stringField("name")}
-	r.invalidObjects = append(r.invalidObjects, invalidObject{o, n.get("spec").stringField("gatewayClassName") == istio.WaypointClass, wrong, n.toJSON()})
+	o := istio.Object{
+		Group: r.kindHandlers[kind].group, Kind: kind, Namespace: r.namespaceOf(n),
+		Name: n.get("metadata").stringField("name"),
+	}
+	r.invalidObjects = append(r.invalidObjects, invalidObject{
+		o, n.get("spec").stringField("gatewayClassName") == istio.WaypointClass, wrong, n.toJSON(),
+	})
 }
 
 // mayDecide knows a policy, also with a mistake in its kind, and what has a MeshConfig that some cluster takes.
 func mayAffectDecisions(n *node, first *Error) bool {
 	kind, spec := n.stringField("kind"), n.get("spec")
-	return SuggestName(kind, []string{"AuthorizationPolicy", "RequestAuthentication"}) != "" || isPolicyKind(kind) || strings.HasPrefix(n.stringField("apiVersion"), "security.istio.io") ||
+	return SuggestName(kind, []string{"AuthorizationPolicy", "RequestAuthentication"}) != "" || isPolicyKind(kind) ||
+		strings.HasPrefix(n.stringField("apiVersion"), "security.istio.io") ||
 		kind == "" && (spec.get("rules") != nil || spec.get("jwtRules") != nil || spec.get("action") != nil) ||
-		first.Field != "apiVersion" && (n.get("data").get("mesh") != nil || bytes.Contains(n.toJSON(), []byte(`"meshConfig":`)))
+		first.Field != "apiVersion" &&
+			(n.get("data").get("mesh") != nil || bytes.Contains(n.toJSON(), []byte(`"meshConfig":`)))
 }
 
 // settleSpared says of each what becomes of it, when all policies are known.
@@ -68,8 +77,10 @@ func (r *reader) resolveInvalidObjects() {
 			continue
 		}
 		first := s.errors[0]
-		r.omit(first.Place, cmp.Or(first.Object, "document"), "is invalid: "+strings.TrimPrefix(first.Field+": ", ": ")+first.Problem)
-		if h, read := r.kindHandlers[s.Kind]; read && s.Kind != "ConfigMap" && (h.group == "" || h.group == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
+		r.omit(first.Place, cmp.Or(first.Object, "document"),
+			"is invalid: "+strings.TrimPrefix(first.Field+": ", ": ")+first.Problem)
+		if h, read := r.kindHandlers[s.Kind]; read && s.Kind != "ConfigMap" &&
+			(h.group == "" || h.group == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
 			r.set.InvalidObjects = append(r.set.InvalidObjects, first)
 			r.set.mesh.invalidObjects[s.Object] = first
 			k := SkippedInput{File: first.File, Line: first.Line, Reason: "has an invalid " + first.Object + ": " +

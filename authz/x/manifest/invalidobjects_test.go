@@ -9,7 +9,8 @@ import (
 
 // Only who asks for it gets a Set that lacks something on which verdicts may rest.
 func TestSkippingRequiresRepositoryOption(t *testing.T) {
-	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: shop}\nspec: {}\n"
+	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: " +
+		"shop}\nspec: {}\n"
 	for name, text := range map[string]string{
 		"a variable":               strings.Replace(policy, "shop", `"${NAMESPACE}"`, 1),
 		"a Helm template":          "{{- if .Values.deny }}\n" + policy + "{{- end }}\n",

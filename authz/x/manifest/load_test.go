@@ -40,9 +40,12 @@ func policyNamed(name string) string { return strings.ReplaceAll(policyTemplate,
 // of a mounted ConfigMap need it, but not round in circles.
 func TestLoadWalksDirectory(t *testing.T) {
 	dir := writeFileTree(t, map[string]string{
-		"b.yaml": policyNamed("b"), "a/z.yml": policyNamed("z"), "a/b/y.json": `{"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy", "metadata": {"name": "y"}}`,
-		".hidden.yaml": "nonsense: [", ".git/x.yaml": "nonsense: [", "notes.txt": "nonsense: [", "kustomization.yaml": "resources: []",
-		"..data/m.yaml": policyNamed("m"), "m.yaml->": "..data/m.yaml", "a/loop->": "..", "cases.yaml": "cases:\n- name: x\n",
+		"b.yaml": policyNamed("b"), "a/z.yml": policyNamed("z"),
+		"a/b/y.json":   `{"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy", "metadata": {"name": "y"}}`,
+		".hidden.yaml": "nonsense: [", ".git/x.yaml": "nonsense: [", "notes.txt": "nonsense: [",
+		"kustomization.yaml": "resources: []",
+		"..data/m.yaml":      policyNamed("m"), "m.yaml->": "..data/m.yaml", "a/loop->": "..",
+		"cases.yaml": "cases:\n- name: x\n",
 	})
 	set, err := Load([]string{dir}, Options{})
 	if err != nil {
@@ -65,18 +68,26 @@ func TestLoadWalksDirectory(t *testing.T) {
 
 // Several paths, standard input among them; and everything that is wrong is told at once.
 func TestLoadMultiplePathsAndStdin(t *testing.T) {
-	dir := writeFileTree(t, map[string]string{"one.yaml": policyNamed("one"), "bad.json": "{\n \"kind\": 1,\n}", "empty/x.txt": ""})
-	set, err := Load([]string{filepath.Join(dir, "one.yaml"), "-"}, Options{Stdin: strings.NewReader(policyNamed("two")), Namespace: "shop"})
+	dir := writeFileTree(t, map[string]string{
+		"one.yaml": policyNamed("one"), "bad.json": "{\n \"kind\": 1,\n}", "empty/x.txt": "",
+	})
+	set, err := Load([]string{filepath.Join(dir, "one.yaml"), "-"},
+		Options{Stdin: strings.NewReader(policyNamed("two")), Namespace: "shop"})
 	if err != nil || len(set.Policies) != 2 || set.Policies[1].Namespace != "shop" {
 		t.Fatalf("%+v %v", set, err)
 	}
-	_, err = Load([]string{filepath.Join(dir, "bad.json"), filepath.Join(dir, "empty"), filepath.Join(dir, "none.yaml"), "-"},
+	_, err = Load([]string{
+		filepath.Join(dir, "bad.json"), filepath.Join(dir, "empty"), filepath.Join(dir, "none.yaml"), "-",
+	},
 		Options{Stdin: iotest.ErrReader(errors.New("broken pipe"))})
 	var all Errors
 	if !errors.As(err, &all) || len(all) != 4 {
 		t.Fatalf("got %v", err)
 	}
-	for i, want := range []string{"bad.json:3: document 1: invalid JSON", "empty: no manifests found", "none.yaml: no such file", "standard input: broken pipe"} {
+	for i, want := range []string{
+		"bad.json:3: document 1: invalid JSON", "empty: no manifests found", "none.yaml: no such file",
+		"standard input: broken pipe",
+	} {
 		if !strings.Contains(all[i].Error(), want) {
 			t.Errorf("%d: %s, want %s", i, all[i], want)
 		}
@@ -90,7 +101,8 @@ func TestLoadMultiplePathsAndStdin(t *testing.T) {
 func TestYAMLAliasesAndInvalidDocuments(t *testing.T) {
 	bomb := "a: &a [x, x, x, x, x, x, x, x, x, x]\n"
 	for c := 'b'; c < 'j'; c++ {
-		bomb += string(c) + ": &" + string(c) + " [" + strings.TrimSuffix(strings.Repeat("*"+string(c-1)+", ", 10), ", ") + "]\n"
+		bomb += string(c) + ": &" + string(c) + " [" +
+			strings.TrimSuffix(strings.Repeat("*"+string(c-1)+", ", 10), ", ") + "]\n"
 	}
 	for text, want := range map[string]string{
 		bomb:                              "aliases expand to more than",
@@ -114,7 +126,8 @@ func TestYAMLAliasesAndInvalidDocuments(t *testing.T) {
 			t.Errorf("%q: %v, want %s", text[:min(len(text), 60)], err, want)
 		}
 	}
-	merged := "status: {x: &x {name: p}}\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {<<: *x, namespace: ns}\n"
+	merged := "status: {x: &x {name: p}}\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: " +
+		"{<<: *x, namespace: ns}\n"
 	_, err := Read([]Source{{Name: "x.yaml", Data: []byte(merged)}}, Options{})
 	if err != nil {
 		t.Errorf("merge keys: %v", err)
@@ -156,7 +169,9 @@ func FuzzRead(f *testing.F) {
 // What a folder has of other tools is left out, and counted. A Kubernetes object with a mistake is none of that, whatever its kind: it may say who
 // enforces a policy.
 func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
-	dir := writeFileTree(t, map[string]string{"p.yaml": policyNamed("one"), "mkdocs.yml": "site_name: docs", "notes.yaml": "\tnot: yaml", "model.yaml": "apiVersion: serving.example/v1\nkind: Model\nimage: {user}/x", "svc.yaml": "{{ if .x }}\nkind: Service\n{{ end }}",
+	dir := writeFileTree(t, map[string]string{"p.yaml": policyNamed("one"), "mkdocs.yml": "site_name: docs",
+		"notes.yaml": "\tnot: yaml", "model.yaml": "apiVersion: serving.example/v1\nkind: Model\nimage: {user}/x",
+		"svc.yaml":     "{{ if .x }}\nkind: Service\n{{ end }}",
 		"snippet.yaml": "kind: Namespace\nmetadata: {name: shop}"}) // which kubectl does not take
 	if set, err := Load([]string{dir}, Options{}); err != nil || set.OmittedCount != 5 || len(set.Policies) != 1 {
 		t.Errorf("%+v %v", set, err)
@@ -165,7 +180,9 @@ func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
 		"a Service that is not YAML": "apiVersion: v1\nkind: Service\n\tmetadata: {name: a}",
 		"no kind":                    "metadata: {name: read}\nspec: {rules: []}",
 	} {
-		if _, err := Load([]string{writeFileTree(t, map[string]string{"p.yaml": policyNamed("one"), "wrong.yaml": text})}, Options{}); err == nil {
+		if _, err := Load([]string{
+			writeFileTree(t, map[string]string{"p.yaml": policyNamed("one"), "wrong.yaml": text}),
+		}, Options{}); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}
@@ -174,28 +191,34 @@ func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
 // A repository has what no cluster gets as it is: patches anywhere, charts and their values, and objects in several versions.
 func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	deployment := func(app string) string {
-		return "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {selector: {}, template: {metadata: {labels: {app: " + app + "}}}}"
+		return "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {selector: {}, template: " +
+			"{metadata: {labels: {app: " + app + "}}}}"
 	}
 	dir := writeFileTree(t, map[string]string{
 		"base/p.yaml": policyNamed("one"), "prod/p.yaml": policyNamed("one"),
-		"base/kustomization.yaml": "resources: [p.yaml]\npatches: [{path: patches/more.yaml}, {path: ../shared/deny.yaml}]",
-		"base/patches/more.yaml":  policyNamed("one") + "spec: {action: DENY}",
-		"shared/deny.yaml":        policyNamed("one") + "spec: {action: DENY}",
-		"removed.yaml":            "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n$patch: delete",
-		"part.yaml":               "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {replicas: 2}",
-		"chart/Chart.yaml":        "apiVersion: v2\nname: web\nversion: 1.0.0",
-		"chart/values.yaml":       "certificates: {}\nimage: web\nreplicas: 1",
-		"v1/web.yaml":             deployment("web"), "v2/web.yaml": deployment("web"), "v3/web.yaml": deployment("other"),
-		"old/p.yaml": policyNamed("one") + "spec: {action: DENY}",
+		"base/kustomization.yaml": "resources: [p.yaml]\npatches: [{path: patches/more.yaml}, {path: " +
+			"../shared/deny.yaml}]",
+		"base/patches/more.yaml": policyNamed("one") + "spec: {action: DENY}",
+		"shared/deny.yaml":       policyNamed("one") + "spec: {action: DENY}",
+		"removed.yaml":           "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n$patch: delete",
+		"part.yaml":              "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {replicas: 2}",
+		"chart/Chart.yaml":       "apiVersion: v2\nname: web\nversion: 1.0.0",
+		"chart/values.yaml":      "certificates: {}\nimage: web\nreplicas: 1",
+		"v1/web.yaml":            deployment("web"), "v2/web.yaml": deployment("web"),
+		"v3/web.yaml": deployment("other"),
+		"old/p.yaml":  policyNamed("one") + "spec: {action: DENY}",
 	})
 	set, err := Load([]string{dir}, Options{Exclude: []string{"old", "none"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.Conflicts) != 1 || set.OmittedCount != 6 || strings.Join(set.MatchedExcludes, " ") != "old" {
-		t.Errorf("%d policies, %d workloads, twice %v, left out %d, excluded %v", len(set.Policies), len(set.Mesh.Workloads), set.Conflicts, set.OmittedCount, set.MatchedExcludes)
+	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.Conflicts) != 1 || set.OmittedCount != 6 ||
+		strings.Join(set.MatchedExcludes, " ") != "old" {
+		t.Errorf("%d policies, %d workloads, twice %v, left out %d, excluded %v", len(set.Policies),
+			len(set.Mesh.Workloads), set.Conflicts, set.OmittedCount, set.MatchedExcludes)
 	}
-	if _, err := Load([]string{dir}, Options{}); err == nil || !strings.Contains(err.Error(), "conflicts with the definition at") {
+	if _, err := Load([]string{dir}, Options{}); err == nil ||
+		!strings.Contains(err.Error(), "conflicts with the definition at") {
 		t.Errorf("with another version of the policy: %v", err)
 	}
 }
@@ -203,18 +226,22 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 // Repositories have MeshConfigs of several releases and meshes. What does not matter to policy is passed over, and each mesh is a version.
 func TestConflictingMeshConfigsBecomeVariants(t *testing.T) {
 	mesh := func(text string) string {
-		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: istio, namespace: istio-system}\ndata:\n  mesh: |\n    " + text
+		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: istio, namespace: istio-system}\ndata:\n  " +
+			"mesh: |\n    " + text
 	}
 	dir := writeFileTree(t, map[string]string{
-		"p.yaml":        policyNamed("one"),
-		"old/mesh.yaml": mesh("{trustDomain: old.example, disablePolicyChecks: true, protocolDetectionTimeout: 100ms, defaultConfig: {parentShutdownDuration: 1m}}"),
+		"p.yaml": policyNamed("one"),
+		"old/mesh.yaml": mesh("{trustDomain: old.example, disablePolicyChecks: true, protocolDetectionTimeout: " +
+			"100ms, defaultConfig: {parentShutdownDuration: 1m}}"),
 		"new/mesh.yaml": mesh("trustDomain: new.example"),
 	})
 	all, err := LoadVariants([]string{dir}, Options{}, "")
-	if err != nil || len(all) != 2 || all[0].TrustDomains()[0] != "new.example" || all[1].TrustDomains()[0] != "old.example" {
+	if err != nil || len(all) != 2 || all[0].TrustDomains()[0] != "new.example" ||
+		all[1].TrustDomains()[0] != "old.example" {
 		t.Errorf("%v %v", all, err)
 	}
-	if _, err := Load([]string{writeFileTree(t, map[string]string{"mesh.yaml": mesh("trustDomian: a.example")})}, Options{}); err == nil || !strings.Contains(err.Error(), "did you mean trustDomain?") {
+	if _, err := Load([]string{writeFileTree(t, map[string]string{"mesh.yaml": mesh("trustDomian: a.example")})},
+		Options{}); err == nil || !strings.Contains(err.Error(), "did you mean trustDomain?") {
 		t.Errorf("a mistake in what matters: %v", err)
 	}
 }
@@ -226,7 +253,9 @@ func TestKustomizationIsBuilt(t *testing.T) {
 	for kustomization, want := range map[string]string{
 		"resources: [p.yaml]": "p", "resources: [p.yaml]\nnamePrefix: x-": "built", "resources: [../base]": "built",
 	} {
-		set, err := Load([]string{writeFileTree(t, map[string]string{"p.yaml": policyNamed("p"), "kustomization.yaml": kustomization})}, o)
+		set, err := Load([]string{
+			writeFileTree(t, map[string]string{"p.yaml": policyNamed("p"), "kustomization.yaml": kustomization}),
+		}, o)
 		if err != nil || len(set.Policies) != 1 || set.Policies[0].Name != want {
 			t.Errorf("%q: %v, %v; want policy %s", kustomization, set, err, want)
 		}
@@ -238,13 +267,20 @@ func TestKustomizationIsBuilt(t *testing.T) {
 
 // Who asks for a Service that names no namespace learns how to say where it is applied.
 func TestServiceWithoutNamespace(t *testing.T) {
-	sources := []Source{{Name: "in.yaml", Data: []byte("apiVersion: v1\nkind: Service\nmetadata: {name: cart}\n---\napiVersion: v1\nkind: Service\nmetadata: {name: other, namespace: shop}\n")}}
+	sources := []Source{
+		{
+			Name: "in.yaml",
+			Data: []byte("apiVersion: v1\nkind: Service\nmetadata: {name: cart}\n---\napiVersion: v1\nkind: " +
+				"Service\nmetadata: {name: other, namespace: shop}\n"),
+		},
+	}
 	for namespace, want := range map[string]string{"": "use -n shop to set the default namespace", "shop": ""} {
 		set, err := Read(sources, Options{Namespace: namespace})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := set.ChooseTarget(TargetOptions{For: "Service/shop/cart"}); (err != nil) != (want != "") || err != nil && !strings.Contains(err.Error(), want) {
+		if _, err := set.ChooseTarget(TargetOptions{For: "Service/shop/cart"}); (err != nil) != (want != "") ||
+			err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("with namespace %q: %v", namespace, err)
 		}
 	}
@@ -255,17 +291,20 @@ func TestUnbuiltKustomizationErrors(t *testing.T) {
 	dir := writeFileTree(t, map[string]string{
 		"env/kustomization.yaml":  "namespace: shop\nresources: [../base, https://example.invalid/crds]\n",
 		"base/kustomization.yaml": "resources: [cart.yaml]\nlabels: [{pairs: {a: b}}]\n",
-		"base/cart.yaml":          "apiVersion: v1\nkind: Service\nmetadata: {name: cart}\n---\napiVersion: v1\nkind: Service\nmetadata: {name: other, namespace: shop}\n",
+		"base/cart.yaml": "apiVersion: v1\nkind: Service\nmetadata: {name: cart}\n---\napiVersion: " +
+			"v1\nkind: Service\nmetadata: {name: other, namespace: shop}\n",
 	})
-	if _, err := Load([]string{filepath.Join(dir, "env")}, Options{}); err == nil || !strings.Contains(err.Error(), "has only external resources") {
+	if _, err := Load([]string{filepath.Join(dir, "env")}, Options{}); err == nil ||
+		!strings.Contains(err.Error(), "has only external resources") {
 		t.Errorf("got %v", err)
 	}
 	set, err := Load([]string{dir}, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := set.ChooseTarget(TargetOptions{For: "Service/shop/cart"}); err == nil || !strings.Contains(err.Error(), "Service/default/cart is, and "+
-		"a kustomization may change its namespace") {
+	if _, err := set.ChooseTarget(TargetOptions{For: "Service/shop/cart"}); err == nil ||
+		!strings.Contains(err.Error(), "Service/default/cart is, and "+
+			"a kustomization may change its namespace") {
 		t.Errorf("got %v", err)
 	}
 }

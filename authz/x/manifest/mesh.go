@@ -79,7 +79,10 @@ func (r *reader) readService(o *object) {
 	if !o.decodeSpec(&spec) {
 		return
 	}
-	s := istio.Service{Object: istio.Object{Kind: "Service", Namespace: o.Metadata.Namespace, Name: o.Metadata.Name}, Selector: spec.Selector, Headless: spec.ClusterIP == "None"}
+	s := istio.Service{
+		Object:   istio.Object{Kind: "Service", Namespace: o.Metadata.Namespace, Name: o.Metadata.Name},
+		Selector: spec.Selector, Headless: spec.ClusterIP == "None",
+	}
 	to := map[string]string{}
 	for _, p := range spec.Ports {
 		if p.Protocol == "UDP" { // no proxy of the mesh sees it
@@ -107,7 +110,9 @@ func (r *reader) readServiceEntry(o *object) {
 		return
 	}
 	s := istio.Service{
-		Object:   istio.Object{Group: "networking.istio.io", Kind: "ServiceEntry", Namespace: o.Metadata.Namespace, Name: o.Metadata.Name},
+		Object: istio.Object{
+			Group: "networking.istio.io", Kind: "ServiceEntry", Namespace: o.Metadata.Namespace, Name: o.Metadata.Name,
+		},
 		Selector: spec.GetWorkloadSelector().GetLabels(),
 	}
 	r.set.mesh.callers.addHosts(s.Object, spec.GetHosts())
@@ -144,8 +149,13 @@ func (r *reader) readGateway(o *object) {
 	if !o.decodeSpec(&spec) {
 		return
 	}
-	g := istio.Gateway{Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Class: spec.GatewayClassName, For: o.Metadata.Labels[labelWaypointFor]}
-	if !r.checkDuplicate(o, func(first int) bool { return first < len(r.set.Mesh.Gateways) && r.set.Mesh.Gateways[first] == g }) {
+	g := istio.Gateway{
+		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Class: spec.GatewayClassName,
+		For: o.Metadata.Labels[labelWaypointFor],
+	}
+	if !r.checkDuplicate(o, func(first int) bool {
+		return first < len(r.set.Mesh.Gateways) && r.set.Mesh.Gateways[first] == g
+	}) {
 		r.set.Mesh.Gateways = append(r.set.Mesh.Gateways, g)
 		given := o.Metadata.Labels
 		if own := o.Spec.get("infrastructure").get("labels"); own != nil {
@@ -177,7 +187,8 @@ func (r *reader) readWorkload(o *object) {
 			return
 		}
 		meta.Name = ownerName(&meta)
-		meta.Labels, meta.Annotations, pod = spec.Template.Metadata.Labels, spec.Template.Metadata.Annotations, spec.Template.Spec
+		meta.Labels, meta.Annotations, pod = spec.Template.Metadata.Labels, spec.Template.Metadata.Annotations,
+			spec.Template.Spec
 	}
 	if strings.Contains(meta.Annotations[annotationInjectTemplates], "gateway") && len(meta.Labels) > 0 {
 		r.set.mesh.classicGatewaySelectors = append(r.set.mesh.classicGatewaySelectors, meta.Labels)
@@ -220,7 +231,8 @@ func (r *reader) resolveMesh() {
 	m := &r.set.Mesh
 	m.RootNamespace = r.set.RootNamespace()
 	// Whoever gives namespaces, services and gateways gives what there is; who gives less, a part of it.
-	m.Partial = len(r.set.mesh.namespaces) == 0 || len(r.set.mesh.services) == 0 || len(m.Gateways) == 0 || len(r.set.InvalidObjects) > 0
+	m.Partial = len(r.set.mesh.namespaces) == 0 || len(r.set.mesh.services) == 0 || len(m.Gateways) == 0 ||
+		len(r.set.InvalidObjects) > 0
 	for name := range r.set.mesh.conflictingNamespaces {
 		delete(r.set.mesh.namespaces, name)
 	}
@@ -299,7 +311,10 @@ func (m *meshState) resolveWaypoint(namespace string, own labels) *istio.Object 
 	if name == "" || name == "none" {
 		return nil
 	}
-	return &istio.Object{Group: "gateway.networking.k8s.io", Kind: "Gateway", Namespace: cmp.Or(from[labelUseWaypointNS], namespace), Name: name}
+	return &istio.Object{
+		Group: "gateway.networking.k8s.io", Kind: "Gateway",
+		Namespace: cmp.Or(from[labelUseWaypointNS], namespace), Name: name,
+	}
 }
 
 // mode tells sidecars by the container, or by what the injector goes by. A pod with a sidecar is left alone by ztunnel.
@@ -319,7 +334,8 @@ func (m *meshState) dataplaneMode(w *parsedWorkload) istio.Mode {
 	case ns[labelInjection] == "disabled": // the injector is not called, whatever the pod says
 	case inject == "true", inject != "false" && w.Labels[labelRevision] != "":
 		return istio.HasSidecar
-	case inject != "false" && (ns[labelInjection] == "enabled" || ns[labelInjection] == "" && ns[labelRevision] != "" && !ambient):
+	case inject != "false" &&
+		(ns[labelInjection] == "enabled" || ns[labelInjection] == "" && ns[labelRevision] != "" && !ambient):
 		return istio.HasSidecar
 	}
 	switch {

@@ -103,14 +103,17 @@ func (r *reader) readMeshConfig(p *objectDecoder, path string, n *node, at Place
 }
 
 // decisive are the fields of MeshConfig that say something about policy.
-var policyRelevantFields = []string{"rootNamespace", "trustDomain", "trustDomainAliases", "extensionProviders", "pathNormalization"}
+var policyRelevantFields = []string{
+	"rootNamespace", "trustDomain", "trustDomainAliases", "extensionProviders", "pathNormalization",
+}
 
 // mattering leaves out fields that cannot be read and do not matter to policy: a repository has MeshConfigs of all releases.
 func (r *reader) dropIrrelevantInvalidFields(path string, n *node, at Place) *node {
 	out := *n
 	out.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool {
 		one := objectDecoder{root: n}
-		one.decodeProto(path, &node{line: m.line, kind: kindObject, members: []objectMember{m}}, &meshconfig.MeshConfig{}, true)
+		one.decodeProto(path, &node{line: m.line, kind: kindObject, members: []objectMember{m}},
+			&meshconfig.MeshConfig{}, true)
 		left := len(one.errs) > 0 && SuggestName(m.name, policyRelevantFields) == ""
 		if left {
 			r.ignore(at, "MeshConfig "+m.name, one.errs[0].Problem)
@@ -127,7 +130,8 @@ func (s *Set) RootNamespace() string {
 
 // TrustDomains are the mesh's trust domain, cluster.local unless MeshConfig says otherwise, and its aliases.
 func (s *Set) TrustDomains() []string {
-	return append([]string{cmp.Or(s.MeshConfig.GetTrustDomain(), "cluster.local")}, s.MeshConfig.GetTrustDomainAliases()...)
+	return append([]string{cmp.Or(s.MeshConfig.GetTrustDomain(), "cluster.local")},
+		s.MeshConfig.GetTrustDomainAliases()...)
 }
 
 // PathNormalization is the mode that MeshConfig asks for, BASE unless it says otherwise.

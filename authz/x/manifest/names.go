@@ -15,15 +15,21 @@ func (s *Set) Targets() []istio.Object {
 		out = append(out, s.Mesh.Services[i].Object)
 	}
 	for i := range s.Mesh.Gateways {
-		out = append(out, istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: s.Mesh.Gateways[i].Namespace, Name: s.Mesh.Gateways[i].Name})
+		out = append(out, istio.Object{
+			Group: gatewayGroup, Kind: "Gateway", Namespace: s.Mesh.Gateways[i].Namespace,
+			Name: s.Mesh.Gateways[i].Name,
+		})
 	}
 	return append(out, s.referencedTargets()...)
 }
 
 // HasKind tells whether the input has Services, ServiceEntries or Gateways of a namespace.
 func (s *Set) HasKind(kind, namespace string) bool {
-	return slices.ContainsFunc(s.Mesh.Services, func(o istio.Service) bool { return o.Kind == kind && o.Namespace == namespace }) ||
-		kind == "Gateway" && slices.ContainsFunc(s.Mesh.Gateways, func(g istio.Gateway) bool { return g.Namespace == namespace })
+	return slices.ContainsFunc(s.Mesh.Services, func(o istio.Service) bool {
+		return o.Kind == kind && o.Namespace == namespace
+	}) ||
+		kind == "Gateway" &&
+			slices.ContainsFunc(s.Mesh.Gateways, func(g istio.Gateway) bool { return g.Namespace == namespace })
 }
 
 // Selects tells whether any policy has no targetRefs, and so is for pods.
@@ -31,7 +37,8 @@ func (s *Set) HasWorkloadPolicies() bool { return len(s.index().workloadPolicies
 
 // HasNamespace tells whether the input has anything in a namespace.
 func (s *Set) HasNamespace(name string) bool {
-	return s.mesh.hasNamespace(name) || len(s.index().workloadsByNamespace[name])+len(s.index().workloadPolicies[name]) > 0 ||
+	return s.mesh.hasNamespace(name) ||
+		len(s.index().workloadsByNamespace[name])+len(s.index().workloadPolicies[name]) > 0 ||
 		slices.ContainsFunc(s.Targets(), func(o istio.Object) bool { return o.Namespace == name })
 }
 
@@ -46,7 +53,8 @@ func (s *Set) HasAuthentication(t *Target) bool { return len(s.AuthenticationsFo
 func SuggestName(name string, known []string) string {
 	best, distance := "", len(name)/3+1 // about one slip in three letters
 	for _, k := range known {
-		if strings.EqualFold(strings.ReplaceAll(k, "_", ""), strings.ReplaceAll(name, "_", "")) || k == name+"s" || name == k+"s" {
+		if strings.EqualFold(strings.ReplaceAll(k, "_", ""), strings.ReplaceAll(name, "_", "")) ||
+			k == name+"s" || name == k+"s" {
 			return k
 		}
 		if d := editDistance(strings.ToLower(name), strings.ToLower(k)); d < distance || d == distance && best == "" {
@@ -58,7 +66,9 @@ func SuggestName(name string, known []string) string {
 
 // Closest finds the name that differs least. There has to be one.
 func ClosestName(name string, known []string) string {
-	return slices.MinFunc(known, func(a, b string) int { return cmp.Compare(editDistance(name, a), editDistance(name, b)) })
+	return slices.MinFunc(known, func(a, b string) int {
+		return cmp.Compare(editDistance(name, a), editDistance(name, b))
+	})
 }
 
 // editDistance counts insertions, deletions, replacements and swaps of neighbours.

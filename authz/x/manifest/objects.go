@@ -29,24 +29,43 @@ func (o *object) isRelevant() bool {
 func newKindHandlers() map[string]kindHandler {
 	pods := func(r *reader, o *object) { r.readWorkload(o) }
 	return map[string]kindHandler{
-		"AuthorizationPolicy":   {"security.istio.io", []string{"v1", "v1beta1"}, false, nil, (*reader).readPolicy, true},
-		"RequestAuthentication": {"security.istio.io", []string{"v1", "v1beta1"}, false, nil, (*reader).readAuthentication, true},
-		"Namespace":             {"", []string{"v1"}, true, nil, (*reader).readNamespace, true},
-		"Service":               {"", []string{"v1"}, false, nil, (*reader).readService, true},
-		"ServiceEntry":          {"networking.istio.io", []string{"v1", "v1beta1", "v1alpha3"}, false, nil, (*reader).readServiceEntry, true},
-		"Gateway":               {"gateway.networking.k8s.io", []string{"v1", "v1beta1"}, false, nil, (*reader).readGateway, true},
-		"Pod":                   {"", []string{"v1"}, false, nil, pods, false},
-		"Deployment":            {"apps", []string{"v1"}, false, nil, pods, false},
-		"ReplicaSet":            {"apps", []string{"v1"}, false, nil, pods, false},
-		"StatefulSet":           {"apps", []string{"v1"}, false, nil, pods, false},
-		"DaemonSet":             {"apps", []string{"v1"}, false, nil, pods, false},
-		"Job":                   {"batch", []string{"v1"}, false, nil, pods, false},
-		"CronJob":               {"batch", []string{"v1"}, false, nil, pods, false},
-		"ConfigMap":             {"", []string{"v1"}, false, []string{"data", "binaryData", "immutable"}, (*reader).readConfigMap, true},
-		"IstioOperator":         {"install.istio.io", []string{"v1alpha1"}, false, nil, (*reader).readInstallConfig, true},
-		"Istio":                 {"sailoperator.io", []string{"v1", "v1alpha1"}, true, nil, (*reader).readInstallConfig, true},
-		"HelmRelease":           {"helm.toolkit.fluxcd.io", []string{"v2", "v2beta1", "v2beta2"}, false, nil, (*reader).readInstallConfig, true},
-		"Application":           {"argoproj.io", []string{"v1alpha1"}, false, []string{"operation"}, (*reader).readInstallConfig, true},
+		"AuthorizationPolicy": {
+			"security.istio.io", []string{"v1", "v1beta1"}, false, nil, (*reader).readPolicy, true,
+		},
+		"RequestAuthentication": {
+			"security.istio.io", []string{"v1", "v1beta1"}, false, nil, (*reader).readAuthentication, true,
+		},
+		"Namespace": {"", []string{"v1"}, true, nil, (*reader).readNamespace, true},
+		"Service":   {"", []string{"v1"}, false, nil, (*reader).readService, true},
+		"ServiceEntry": {
+			"networking.istio.io", []string{"v1", "v1beta1", "v1alpha3"}, false, nil, (*reader).readServiceEntry, true,
+		},
+		"Gateway": {
+			"gateway.networking.k8s.io", []string{"v1", "v1beta1"}, false, nil, (*reader).readGateway, true,
+		},
+		"Pod":         {"", []string{"v1"}, false, nil, pods, false},
+		"Deployment":  {"apps", []string{"v1"}, false, nil, pods, false},
+		"ReplicaSet":  {"apps", []string{"v1"}, false, nil, pods, false},
+		"StatefulSet": {"apps", []string{"v1"}, false, nil, pods, false},
+		"DaemonSet":   {"apps", []string{"v1"}, false, nil, pods, false},
+		"Job":         {"batch", []string{"v1"}, false, nil, pods, false},
+		"CronJob":     {"batch", []string{"v1"}, false, nil, pods, false},
+		"ConfigMap": {
+			"", []string{"v1"}, false, []string{"data", "binaryData", "immutable"}, (*reader).readConfigMap, true,
+		},
+		"IstioOperator": {
+			"install.istio.io", []string{"v1alpha1"}, false, nil, (*reader).readInstallConfig, true,
+		},
+		"Istio": {
+			"sailoperator.io", []string{"v1", "v1alpha1"}, true, nil, (*reader).readInstallConfig, true,
+		},
+		"HelmRelease": {
+			"helm.toolkit.fluxcd.io", []string{"v2", "v2beta1", "v2beta2"}, false, nil,
+			(*reader).readInstallConfig, true,
+		},
+		"Application": {
+			"argoproj.io", []string{"v1alpha1"}, false, []string{"operation"}, (*reader).readInstallConfig, true,
+		},
 	}
 }
 
@@ -92,7 +111,9 @@ func (r *reader) readObject(at Place, n *node, kind, version string) {
 		return
 	}
 	rest := *n
-	rest.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool { return slices.Contains(h.extraFields, m.name) })
+	rest.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool {
+		return slices.Contains(h.extraFields, m.name)
+	})
 	o.decode("", &rest, &o.objectHeader)
 	switch {
 	case o.Kind == "IstioOperator": // a file for istioctl install has no metadata
@@ -148,7 +169,8 @@ func (o *object) reportPlaceholders(path string, n *node) {
 		return // as nearly all are, of which no path is needed
 	}
 	if n.kind == kindString && placeholderPattern.MatchString(n.text) {
-		o.objectDecoder.errorAt(path, "%s is an unresolved placeholder; pass the rendered file instead", placeholderPattern.FindString(n.text))
+		o.objectDecoder.errorAt(path, "%s is an unresolved placeholder; pass the rendered file instead",
+			placeholderPattern.FindString(n.text))
 	}
 	for i := range n.members {
 		o.reportPlaceholders(path+"."+n.members[i].name, n.members[i].value)
@@ -160,8 +182,10 @@ func (o *object) reportPlaceholders(path string, n *node) {
 
 // filled tells whether nothing in it is a placeholder.
 func (n *node) isFreeOfPlaceholders() bool {
-	return n == nil || (n.kind != kindString || !strings.ContainsAny(n.text, "${") || !placeholderPattern.MatchString(n.text)) &&
-		!slices.ContainsFunc(n.members, func(m objectMember) bool { return !m.value.isFreeOfPlaceholders() }) && !slices.ContainsFunc(n.items, func(i *node) bool { return !i.isFreeOfPlaceholders() })
+	return n == nil ||
+		(n.kind != kindString || !strings.ContainsAny(n.text, "${") || !placeholderPattern.MatchString(n.text)) &&
+			!slices.ContainsFunc(n.members, func(m objectMember) bool { return !m.value.isFreeOfPlaceholders() }) &&
+			!slices.ContainsFunc(n.items, func(i *node) bool { return !i.isFreeOfPlaceholders() })
 }
 
 func isPolicyKind(kind string) bool {
@@ -172,7 +196,8 @@ func isPolicyKind(kind string) bool {
 func isSecurityKind(kind string) bool { return isPolicyKind(kind) || kind == "PeerAuthentication" }
 
 func (o *object) loadName(n *node) string {
-	o.Metadata.Name, o.Metadata.Namespace = n.get("metadata").stringField("name"), n.get("metadata").stringField("namespace")
+	o.Metadata.Name, o.Metadata.Namespace = n.get("metadata").stringField("name"),
+		n.get("metadata").stringField("namespace")
 	return o.String()
 }
 
@@ -183,7 +208,8 @@ func (r *reader) handlerOf(o *object) (kindHandler, bool) {
 		group, version = "", o.APIVersion
 	}
 	h, known := r.kindHandlers[o.Kind]
-	foreignGroup := group != "" && !strings.Contains(group, "istio") && SuggestName(group, []string{"security.istio.io"}) == "" // as Linkerd's policy.linkerd.io
+	foreignGroup := group != "" && !strings.Contains(group, "istio") &&
+		SuggestName(group, []string{"security.istio.io"}) == "" // as Linkerd's policy.linkerd.io
 	switch {
 	case len(r.options.OnlyKinds) > 0 && !slices.Contains(r.options.OnlyKinds, o.Kind):
 		r.ignore(o.place, o.loadName(o.node), "is not needed by this command")
@@ -191,11 +217,13 @@ func (r *reader) handlerOf(o *object) (kindHandler, bool) {
 	case known && h.group == group && slices.Contains(h.versions, version):
 		return h, true
 	case known && h.group == group || !foreignGroup && isPolicyKind(o.Kind):
-		o.objectDecoder.errorAt("apiVersion", "unsupported version %q; %s is supported in %s", o.APIVersion, o.Kind, h.apiVersions())
+		o.objectDecoder.errorAt("apiVersion", "unsupported version %q; %s is supported in %s", o.APIVersion, o.Kind,
+			h.apiVersions())
 		return h, false
 	case group == "security.istio.io" && o.Kind != "PeerAuthentication":
-		o.objectDecoder.errorAt("kind", "unknown kind %q in %s; expected AuthorizationPolicy, RequestAuthentication or "+
-			"PeerAuthentication", o.Kind, group)
+		o.objectDecoder.errorAt("kind",
+			"unknown kind %q in %s; expected AuthorizationPolicy, RequestAuthentication or "+
+				"PeerAuthentication", o.Kind, group)
 		return h, false
 	}
 	for kind, meant := range r.kindHandlers {
@@ -224,11 +252,14 @@ func (h kindHandler) apiVersions() string {
 }
 
 func (r *reader) readPolicy(o *object) {
-	spec := cachedSpec(r.options.Cache, o.Spec, &securityv1beta1.AuthorizationPolicy{}, func(into *securityv1beta1.AuthorizationPolicy) bool {
-		o.decodeProto("spec", o.Spec, into, false)
-		return len(o.errs) == 0
-	})
-	p := istio.Policy{Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Annotations: o.Metadata.Annotations, Spec: spec}
+	spec := cachedSpec(r.options.Cache, o.Spec, &securityv1beta1.AuthorizationPolicy{},
+		func(into *securityv1beta1.AuthorizationPolicy) bool {
+			o.decodeProto("spec", o.Spec, into, false)
+			return len(o.errs) == 0
+		})
+	p := istio.Policy{
+		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Annotations: o.Metadata.Annotations, Spec: spec,
+	}
 	if !r.checkDuplicate(o, func(first int) bool { return samePolicy(&r.set.Policies[first].Policy, &p) }) {
 		r.set.Policies = append(r.set.Policies, Policy{Policy: p, origin: r.originOf(o)})
 	}
@@ -239,7 +270,9 @@ func (r *reader) readAuthentication(o *object) {
 	o.decodeProto("spec", o.Spec, spec, false)
 	if !r.checkDuplicate(o, func(first int) bool { return proto.Equal(r.set.Authentications[first].Spec, spec) }) {
 		r.set.Authentications = append(r.set.Authentications, RequestAuthentication{
-			RequestAuthentication: istio.RequestAuthentication{Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Spec: spec}, origin: r.originOf(o),
+			RequestAuthentication: istio.RequestAuthentication{
+				Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Spec: spec,
+			}, origin: r.originOf(o),
 		})
 	}
 }

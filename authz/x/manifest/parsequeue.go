@@ -81,7 +81,9 @@ func parseSource(s Source) parsedFile {
 		values, err := p.parseJSON(data)
 		if err == nil {
 			for i, n := range values {
-				out.documents = append(out.documents, document{Place{s.Name, i + 1, n.line}, n, sourceSpan{data: data, valueIndex: i, isJSON: true}})
+				out.documents = append(out.documents, document{
+					Place{s.Name, i + 1, n.line}, n, sourceSpan{data: data, valueIndex: i, isJSON: true},
+				})
 			}
 			return out
 		}

@@ -18,7 +18,9 @@ type kustomizeSources struct {
 }
 
 func loadKustomizeSources(dir string) *kustomizeSources {
-	w := &kustomizeSources{objects: map[string][]*document{}, patches: map[string][]*document{}, visitedDirs: map[string]bool{}}
+	w := &kustomizeSources{
+		objects: map[string][]*document{}, patches: map[string][]*document{}, visitedDirs: map[string]bool{},
+	}
 	w.addDir(dir)
 	return w
 }
@@ -83,7 +85,9 @@ func policyPatches(dir string) (merged []*document, others []Place) {
 			if path != "" && patch.kind != kindString {
 				at = Place{File: filepath.Join(dir, path), Document: 1, Line: 1}
 			}
-			if merged = append(merged, found...); found == nil && (isPolicyKind(patch.get("target").stringField("kind")) || policyKindPattern.MatchString(patch.stringField("patch")+patch.text)) {
+			if merged = append(merged, found...); found == nil &&
+				(isPolicyKind(patch.get("target").stringField("kind")) ||
+					policyKindPattern.MatchString(patch.stringField("patch")+patch.text)) {
 				others = append(others, at)
 			}
 		}
@@ -120,7 +124,9 @@ func (r *reader) findProvenance(o *object) *provenance {
 			all = some
 		}
 	}
-	return &provenance{o.node, append(all[:1:1], r.kustomizeSources.patches[all[0].key()]...), r.kustomizeSources.opaquePatches}
+	return &provenance{
+		o.node, append(all[:1:1], r.kustomizeSources.patches[all[0].key()]...), r.kustomizeSources.opaquePatches,
+	}
 }
 
 // at is the place of a field: in the last file that has it as it was built, else the patch that has most likely made it.
@@ -150,7 +156,8 @@ func sameValue(a, b *node) bool {
 	case a == nil || b == nil || a.kind != b.kind:
 		return a == b
 	case a.kind == kindObject:
-		return len(a.members) == len(b.members) && !slices.ContainsFunc(a.members, func(m objectMember) bool { return !sameValue(m.value, b.get(m.name)) })
+		return len(a.members) == len(b.members) &&
+			!slices.ContainsFunc(a.members, func(m objectMember) bool { return !sameValue(m.value, b.get(m.name)) })
 	}
 	return a.text == b.text && slices.EqualFunc(a.items, b.items, sameValue)
 }

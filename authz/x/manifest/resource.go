@@ -47,7 +47,8 @@ func ReadResources(source Source) ([]*Resource, error) {
 		}
 		switch looksLikeObject := kind != "" || version != "" || metadata != nil || n.get("spec") != nil; {
 		case looksLikeObject && (kind == "" || version == ""):
-			result.errors = append(result.errors, &Error{Place: at, Problem: "kind and apiVersion must be non-empty strings"})
+			result.errors = append(result.errors,
+				&Error{Place: at, Problem: "kind and apiVersion must be non-empty strings"})
 		case n.kind != kindNull:
 			all = append(all, r)
 		}
@@ -104,7 +105,9 @@ func (r *Resource) check(decode func(*objectDecoder)) error {
 func (r *Resource) DecodeMetadata(extra ...string) error {
 	return r.check(func(p *objectDecoder) {
 		rest := *r.root
-		rest.members = slices.DeleteFunc(slices.Clone(rest.members), func(m objectMember) bool { return slices.Contains(extra, m.name) })
+		rest.members = slices.DeleteFunc(slices.Clone(rest.members), func(m objectMember) bool {
+			return slices.Contains(extra, m.name)
+		})
 		var h objectHeader
 		p.decode("", &rest, &h)
 		if r.Labels = h.Metadata.Labels; r.Name == "" && len(p.errs) == 0 {
@@ -212,9 +215,12 @@ func (r *Resource) DecodePods() (*PodInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	info.ServiceAccount, info.HostNetwork = cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"), pod.HostNetwork
+	info.ServiceAccount, info.HostNetwork = cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
+		pod.HostNetwork
 	return info, r.check(func(p *objectDecoder) {
-		for field, into := range map[string]any{"spec.replicas": &info.Replicas, "spec.selector.matchLabels": &info.MatchLabels} {
+		for field, into := range map[string]any{
+			"spec.replicas": &info.Replicas, "spec.selector.matchLabels": &info.MatchLabels,
+		} {
 			if n := r.root.valueAt(field); n != nil {
 				p.decode(field, n, into)
 			}

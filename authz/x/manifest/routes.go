@@ -53,7 +53,9 @@ func (m *routeMatch) matchesRequest(q *query.Query) bool {
 		return false
 	}
 	for _, h := range m.headers {
-		if h.negated == slices.ContainsFunc(q.Headers, func(o query.Header) bool { return strings.EqualFold(o.Name, h.name) && h.matches(o.Value) }) {
+		if h.negated == slices.ContainsFunc(q.Headers, func(o query.Header) bool {
+			return strings.EqualFold(o.Name, h.name) && h.matches(o.Value)
+		}) {
 			return false
 		}
 	}
@@ -61,7 +63,9 @@ func (m *routeMatch) matchesRequest(q *query.Query) bool {
 		return true
 	}
 	params, _ := url.ParseQuery(rest) //nolint:errcheck // those that can be read count
-	return !slices.ContainsFunc(m.params, func(p namedMatch) bool { return !params.Has(p.name) || !p.matches(params.Get(p.name)) })
+	return !slices.ContainsFunc(m.params, func(p namedMatch) bool {
+		return !params.Has(p.name) || !p.matches(params.Get(p.name))
+	})
 }
 
 // text is a condition on a string; the zero value holds for any.
@@ -82,7 +86,8 @@ func (t *stringMatch) matches(s string) bool {
 		if t.segmentPrefix {
 			prefix = strings.TrimSuffix(prefix, "/")
 		}
-		return len(s) >= len(prefix) && same(s[:len(prefix)], prefix) && (!t.segmentPrefix || len(s) == len(prefix) || s[len(prefix)] == '/')
+		return len(s) >= len(prefix) && same(s[:len(prefix)], prefix) &&
+			(!t.segmentPrefix || len(s) == len(prefix) || s[len(prefix)] == '/')
 	case t.regex != nil:
 		return t.regex.MatchString(s)
 	}
@@ -132,7 +137,9 @@ func (r *Route) Rewrite(q *query.Query) (host, path string, changed bool) {
 			by = m
 		}
 	}
-	if by == nil || slices.ContainsFunc(*r.competingMatches, func(m routeMatch) bool { return !m.hasUnknownConditions && m.precedes(by) && m.matchesRequest(q) }) {
+	if by == nil || slices.ContainsFunc(*r.competingMatches, func(m routeMatch) bool {
+		return !m.hasUnknownConditions && m.precedes(by) && m.matchesRequest(q)
+	}) {
 		return q.Host, q.Path, false
 	}
 	host, path = cmp.Or(r.newHost, q.Host), r.rewrite.apply(cmp.Or(q.Path, "/"), &by.path)
@@ -177,10 +184,13 @@ func (r *Route) InverseRequests(q query.Query) []query.Query {
 // Digest is the same for routes that do the same, wherever they are written.
 func (r *Route) Digest() string {
 	var b strings.Builder
-	fmt.Fprintln(&b, r.Gateways, r.hosts, r.newHost, r.rewrite.prefix, r.rewrite.fullPath, r.rewrite.pattern, r.rewrite.substitution)
+	fmt.Fprintln(&b, r.Gateways, r.hosts, r.newHost, r.rewrite.prefix, r.rewrite.fullPath, r.rewrite.pattern,
+		r.rewrite.substitution)
 	for _, m := range slices.Concat(r.matches, *r.competingMatches) {
 		fmt.Fprint(&b, m.hasUnknownConditions, m.rank)
-		for _, t := range slices.Concat([]namedMatch{{stringMatch: m.path}, {stringMatch: m.method}, {stringMatch: m.host}}, m.headers, m.params) {
+		for _, t := range slices.Concat([]namedMatch{
+			{stringMatch: m.path}, {stringMatch: m.method}, {stringMatch: m.host},
+		}, m.headers, m.params) {
 			fmt.Fprintln(&b, t.name, t.negated, t.exact, t.prefix, t.regex, t.ignoreCase)
 		}
 	}
@@ -193,7 +203,8 @@ func matchesHost(pattern, name string) bool {
 		return strings.HasSuffix(name, end)
 	}
 	short, _, _ := strings.Cut(pattern, ".")
-	return name == pattern || name == "" || strings.HasPrefix(name, pattern+".") || strings.HasSuffix(pattern, ".cluster.local") && name == short
+	return name == pattern || name == "" || strings.HasPrefix(name, pattern+".") ||
+		strings.HasSuffix(pattern, ".cluster.local") && name == short
 }
 
 // Routes are those that lead to a Service, and change what they send there.

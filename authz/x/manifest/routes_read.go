@@ -75,15 +75,20 @@ func (r *reader) readVirtualService(at Place, n *node) {
 		if rewrite == nil {
 			continue
 		}
-		route := Route{Name: name, Place: at, hosts: stringList(spec.get("hosts")), newHost: rewrite.stringField("authority"), Gateways: gateways, matches: matches, competingMatches: competing}
+		route := Route{
+			Name: name, Place: at, hosts: stringList(spec.get("hosts")), newHost: rewrite.stringField("authority"),
+			Gateways: gateways, matches: matches, competingMatches: competing,
+		}
 		route.Line = rewrite.line
 		route.rewrite.prefix = rewrite.stringField("uri")
 		if regex := rewrite.get("uriRegexRewrite"); regex != nil {
-			route.rewrite.pattern, _ = regexp.Compile(regex.stringField("match")) //nolint:errcheck // one that istiod refuses changes nothing
+			route.rewrite.pattern, _ = regexp.Compile(
+				regex.stringField("match")) //nolint:errcheck // one that istiod refuses changes nothing
 			route.rewrite.substitution = backreferencePattern.ReplaceAllString(regex.stringField("rewrite"), "$${$1}")
 		}
 		for _, to := range one.get("route").elements() {
-			route.Destinations = append(route.Destinations, serviceForHost(to.get("destination").stringField("host"), namespace))
+			route.Destinations = append(route.Destinations,
+				serviceForHost(to.get("destination").stringField("host"), namespace))
 		}
 		r.addRoute(route, mesh)
 	}
@@ -96,7 +101,10 @@ func virtualServiceMatches(all []*node, precedingCount int) []routeMatch {
 	}
 	var out []routeMatch
 	for i, m := range all {
-		match := routeMatch{path: parseStringMatch(m.get("uri")), method: parseStringMatch(m.get("method")), host: parseStringMatch(m.get("authority")), rank: [6]int{precedingCount + i}}
+		match := routeMatch{
+			path: parseStringMatch(m.get("uri")), method: parseStringMatch(m.get("method")),
+			host: parseStringMatch(m.get("authority")), rank: [6]int{precedingCount + i},
+		}
 		for _, field := range m.members {
 			switch field.name {
 			case "uri", "method", "authority", "name", "statPrefix":
@@ -104,11 +112,13 @@ func virtualServiceMatches(all []*node, precedingCount int) []routeMatch {
 				match.path.ignoreCase = field.value.text == "true"
 			case "headers", "withoutHeaders":
 				for _, h := range field.value.members {
-					match.headers = append(match.headers, namedMatch{h.name, parseStringMatch(h.value), field.name == "withoutHeaders"})
+					match.headers = append(match.headers,
+						namedMatch{h.name, parseStringMatch(h.value), field.name == "withoutHeaders"})
 				}
 			case "queryParams":
 				for _, p := range field.value.members {
-					match.params = append(match.params, namedMatch{name: p.name, stringMatch: parseStringMatch(p.value)})
+					match.params = append(match.params,
+						namedMatch{name: p.name, stringMatch: parseStringMatch(p.value)})
 				}
 			default:
 				match.hasUnknownConditions = true
@@ -141,7 +151,9 @@ func (r *reader) addRoute(one Route, mesh bool) {
 }
 
 func parseStringMatch(n *node) stringMatch {
-	return stringMatch{exact: n.stringField("exact"), prefix: n.stringField("prefix"), regex: compileAnchored(n.stringField("regex"))}
+	return stringMatch{
+		exact: n.stringField("exact"), prefix: n.stringField("prefix"), regex: compileAnchored(n.stringField("regex")),
+	}
 }
 
 // whole is an expression that has to match all of a text, as Envoy's do; nil for none.
@@ -194,15 +206,23 @@ func (r *reader) readHTTPRoute(at Place, n *node) {
 			if filter.stringField("type") != "URLRewrite" || rewrite == nil {
 				continue
 			}
-			route := Route{Name: name, Place: at, hosts: stringList(spec.get("hostnames")), newHost: rewrite.stringField("hostname"), Gateways: gateways, matches: matches, competingMatches: competing}
+			route := Route{
+				Name: name, Place: at, hosts: stringList(spec.get("hostnames")),
+				newHost: rewrite.stringField("hostname"), Gateways: gateways, matches: matches,
+				competingMatches: competing,
+			}
 			route.Line = filter.line
-			route.rewrite = pathRewrite{fullPath: rewrite.get("path").stringField("replaceFullPath"), prefix: rewrite.get("path").stringField("replacePrefixMatch"), segmentPrefix: true}
+			route.rewrite = pathRewrite{
+				fullPath: rewrite.get("path").stringField("replaceFullPath"),
+				prefix:   rewrite.get("path").stringField("replacePrefixMatch"), segmentPrefix: true,
+			}
 			if route.rewrite.fullPath+route.rewrite.prefix == "" {
 				route.rewrite = pathRewrite{}
 			}
 			for _, to := range rule.get("backendRefs").elements() {
 				service, backend, _ := strings.Cut(in(to, to.stringField("name")), "/")
-				route.Destinations = append(route.Destinations, istio.Object{Kind: "Service", Namespace: service, Name: backend})
+				route.Destinations = append(route.Destinations,
+					istio.Object{Kind: "Service", Namespace: service, Name: backend})
 			}
 			if route.Destinations == nil {
 				route.Destinations = parents
@@ -230,14 +250,20 @@ func httpRouteMatches(all []*node, precedingCount int) []routeMatch {
 	}
 	var out []routeMatch
 	for i, n := range all {
-		m := routeMatch{path: parsePathMatch(n.get("path")), method: stringMatch{exact: n.stringField("method")}, headers: named(n.get("headers")), params: named(n.get("queryParams"))}
+		m := routeMatch{
+			path: parsePathMatch(n.get("path")), method: stringMatch{exact: n.stringField("method")},
+			headers: named(n.get("headers")), params: named(n.get("queryParams")),
+		}
 		kind := 1
 		if m.path.exact != "" {
 			kind = 0
 		} else if m.path.regex != nil {
 			kind = 2
 		}
-		m.rank = [6]int{kind, -len(strings.TrimSuffix(m.path.prefix, "/")), -min(len(m.method.exact), 1), -len(m.headers), -len(m.params), precedingCount + i}
+		m.rank = [6]int{
+			kind, -len(strings.TrimSuffix(m.path.prefix, "/")), -min(len(m.method.exact), 1), -len(m.headers),
+			-len(m.params), precedingCount + i,
+		}
 		out = append(out, m)
 	}
 	return out

@@ -34,13 +34,16 @@ type peerAuthentication struct {
 func (r *reader) readPeerAuthentication(at Place, n *node) {
 	namespace, spec := r.namespaceOf(n), n.get("spec")
 	p := peerAuthentication{
-		name:      "PeerAuthentication " + namespace + "/" + n.get("metadata").stringField("name") + " (" + at.String() + ")",
+		name: "PeerAuthentication " + namespace + "/" + n.get("metadata").stringField("name") + " (" +
+			at.String() + ")",
 		selector:  stringMap(spec.get("selector").get("matchLabels")),
 		mode:      spec.get("mtls").stringField("mode"),
 		portModes: map[string]string{},
 	}
 	if literalOrEmpty(namespace) == "" && r.options.Repository {
-		r.recordSkipped(SkippedInput{File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: reasonPlaceholders}, n.toJSON())
+		r.recordSkipped(SkippedInput{
+			File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: reasonPlaceholders,
+		}, n.toJSON())
 		return
 	}
 	// Istio ignores port-level settings without a selector.

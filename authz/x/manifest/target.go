@@ -46,7 +46,11 @@ func ObjectName(o istio.Object) string { return o.Kind + "/" + o.Namespace + "/"
 
 // Target finds what to decide for. The error says which choices there are.
 func (s *Set) Target(c TargetOptions) (Target, error) {
-	t := Target{Target: istio.Target{Version: c.Version, RootNamespace: s.RootNamespace(), TCP: c.TCP, TrustDomains: c.TrustDomains}}
+	t := Target{
+		Target: istio.Target{
+			Version: c.Version, RootNamespace: s.RootNamespace(), TCP: c.TCP, TrustDomains: c.TrustDomains,
+		},
+	}
 	if len(t.TrustDomains) == 0 {
 		t.TrustDomains = s.TrustDomains()
 	}
@@ -98,7 +102,8 @@ func AmbiguousTargetError(all []istio.Object) error {
 	if more := len(all) - listed; more > 0 {
 		names = append(names, fmt.Sprintf("… and %d more", more))
 	}
-	return fmt.Errorf("the input has several possible targets; choose one with --for:\n  %s", strings.Join(names, "\n  "))
+	return fmt.Errorf("the input has several possible targets; choose one with --for:\n  %s",
+		strings.Join(names, "\n  "))
 }
 
 // missing returns an error for a Service that the input would have if there were one: it has others of the namespace, and no policy names it. What
@@ -118,7 +123,8 @@ func (s *Set) checkServiceExists(o istio.Object) error {
 	if nearest.Name == "" {
 		return nil
 	}
-	if read := (istio.Object{Kind: o.Kind, Namespace: "default", Name: o.Name}); len(s.UnbuiltKustomizations) > 0 && s.findService(read) != nil {
+	if read := (istio.Object{Kind: o.Kind, Namespace: "default", Name: o.Name}); len(s.UnbuiltKustomizations) > 0 &&
+		s.findService(read) != nil {
 		return fmt.Errorf("%s is not in the input, but %s is, and a kustomization may change its namespace; pass the "+
 			"directory of that kustomization so that the kustomization is built", ObjectName(o), ObjectName(read))
 	}
@@ -126,7 +132,8 @@ func (s *Set) checkServiceExists(o istio.Object) error {
 		return fmt.Errorf("%s is not in the input, but a resource with that name and no namespace is; use -n %s to "+
 			"set the default namespace", ObjectName(o), o.Namespace)
 	}
-	return fmt.Errorf("the input has Services in namespace %s, but not %s; did you mean %s?", o.Namespace, ObjectName(o), ObjectName(nearest))
+	return fmt.Errorf("the input has Services in namespace %s, but not %s; did you mean %s?", o.Namespace,
+		ObjectName(o), ObjectName(nearest))
 }
 
 // noTarget says why there is nothing to decide for.
@@ -166,10 +173,13 @@ func (s *Set) checkTargetKinds() error {
 				reason = "is not a valid kind; kinds are case-sensitive, so use " + near
 			case near != "":
 				reason += "; did you mean " + near + "?"
-			case slices.Contains([]string{"Pod", "Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job", "CronJob", "Workload"}, o.Kind):
+			case slices.Contains([]string{
+				"Pod", "Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job", "CronJob", "Workload",
+			}, o.Kind):
 				reason += "; use a selector to match pods by label"
 			}
-			return fmt.Errorf("%s: AuthorizationPolicy %s/%s spec.targetRefs[%d].kind: %q %s", p.PlaceOf(fmt.Sprintf("spec.targetRefs[%d].kind", j)), p.Namespace, p.Name, j, o.Kind, reason)
+			return fmt.Errorf("%s: AuthorizationPolicy %s/%s spec.targetRefs[%d].kind: %q %s",
+				p.PlaceOf(fmt.Sprintf("spec.targetRefs[%d].kind", j)), p.Namespace, p.Name, j, o.Kind, reason)
 		}
 	}
 	return nil
@@ -185,7 +195,8 @@ func ParseObjectIn(name, namespace string) (istio.Object, error) {
 		parts = []string{parts[0], cmp.Or(namespace, "default"), parts[1]}
 	}
 	if len(parts) != 3 || slices.Contains(parts, "") {
-		return istio.Object{}, fmt.Errorf("invalid target %q: expected <kind>/<namespace>/<name>%s", name, targetSuggestion(name))
+		return istio.Object{},
+			fmt.Errorf("invalid target %q: expected <kind>/<namespace>/<name>%s", name, targetSuggestion(name))
 	}
 	o := istio.Object{Namespace: parts[1], Name: parts[2]}
 	switch strings.ToLower(parts[0]) {
@@ -273,7 +284,8 @@ type AttachmentSpec interface {
 func (t *Target) IsTargetedBy(namespace string, spec AttachmentSpec) bool {
 	all := TargetRefsIn(namespace, spec)
 	if w := t.Workload; w != nil && (len(all) == 0 || t.Gateway.Name == "") {
-		return len(all) == 0 && (namespace == w.Namespace || namespace == t.RootNamespace) && w.IsSelectedBy(spec.GetSelector())
+		return len(all) == 0 && (namespace == w.Namespace || namespace == t.RootNamespace) &&
+			w.IsSelectedBy(spec.GetSelector())
 	}
 	return slices.ContainsFunc(all, func(o istio.Object) bool {
 		if o.Kind == "GatewayClass" {
@@ -306,7 +318,9 @@ func TargetRefsIn(namespace string, spec AttachmentSpec) []istio.Object {
 // sameForAll tells whether the same policies apply to all, so that it does not matter which is taken.
 func (s *Set) haveSamePolicies(all []istio.Object) bool {
 	first := s.applicablePolicyIndexes(all[0])
-	return !slices.ContainsFunc(all, func(o istio.Object) bool { return !slices.Equal(s.applicablePolicyIndexes(o), first) })
+	return !slices.ContainsFunc(all, func(o istio.Object) bool {
+		return !slices.Equal(s.applicablePolicyIndexes(o), first)
+	})
 }
 
 // applying lists the policies that name the object or its waypoint, by their places.
@@ -422,7 +436,8 @@ func (s *Set) findWaypoints() []istio.Object {
 		named = append(named, TargetRefsIn(s.Authentications[i].Namespace, s.Authentications[i].Spec)...)
 	}
 	for _, o := range named {
-		if at := (istio.Object{Namespace: o.Namespace, Name: o.Name}); o.Kind == "Gateway" && s.Gateway(o.Namespace, o.Name) == nil && !slices.Contains(all, at) {
+		if at := (istio.Object{Namespace: o.Namespace, Name: o.Name}); o.Kind == "Gateway" &&
+			s.Gateway(o.Namespace, o.Name) == nil && !slices.Contains(all, at) {
 			all = append(all, at)
 		}
 	}
@@ -438,11 +453,16 @@ func (s *Set) SetProviders(t *Target) (notes []string) {
 	t.Target.Providers = nil
 	var names []string
 	for _, p := range s.PoliciesFor(&t.Target) {
-		if name := p.Spec.GetProvider().GetName(); name != "" && !slices.Contains(names, name) && t.IsTargetedBy(p.Namespace, p.Spec) {
+		if name := p.Spec.GetProvider().GetName(); name != "" && !slices.Contains(names, name) &&
+			t.IsTargetedBy(p.Namespace, p.Spec) {
 			names = append(names, name)
-			t.Target.Providers = append(t.Target.Providers, &meshconfig.MeshConfig_ExtensionProvider{Name: name, Provider: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
-				EnvoyExtAuthzGrpc: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{Service: "unknown.invalid", Port: 9000},
-			}})
+			t.Target.Providers = append(t.Target.Providers,
+				&meshconfig.MeshConfig_ExtensionProvider{Name: name,
+					Provider: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
+						EnvoyExtAuthzGrpc: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{
+							Service: "unknown.invalid", Port: 9000,
+						},
+					}})
 		}
 	}
 	if len(names) > 0 {

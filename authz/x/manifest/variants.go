@@ -113,7 +113,9 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]Variant, 
 			return out, nil
 		}
 		if first = filepath.Clean(first); dir != "" { // also by the end of its path, as in two states of a repository
-			if i := slices.IndexFunc(v.dirs, func(f string) bool { return strings.HasSuffix(f, string(filepath.Separator)+first) }); i >= 0 {
+			if i := slices.IndexFunc(v.dirs, func(f string) bool {
+				return strings.HasSuffix(f, string(filepath.Separator)+first)
+			}); i >= 0 {
 				first = v.dirs[i]
 			}
 		}
@@ -175,7 +177,8 @@ func (v *variantLoader) recordConflicts(err error) bool {
 
 // part gives the first folders, or the files, in which two paths differ.
 func divergingPrefixes(a, b string) (string, string) {
-	x, y := strings.Split(filepath.Clean(a), string(filepath.Separator)), strings.Split(filepath.Clean(b), string(filepath.Separator))
+	x, y := strings.Split(filepath.Clean(a), string(filepath.Separator)),
+		strings.Split(filepath.Clean(b), string(filepath.Separator))
 	n := 0
 	for n < len(x)-1 && n < len(y)-1 && x[n] == y[n] {
 		n++

@@ -16,7 +16,9 @@ func parseEachDocument(name string, data []byte) (documents []document, errs Err
 			errs = append(errs, &Error{Place: Place{name, i + 1, line}, Problem: problem})
 		}}
 		if n := p.parseYAML(text); n != nil {
-			documents = append(documents, document{Place{name, i + 1, n.line}, n, sourceSpan{data: text, lineOffset: before[i]}})
+			documents = append(documents, document{
+				Place{name, i + 1, n.line}, n, sourceSpan{data: text, lineOffset: before[i]},
+			})
 		}
 	}
 	return documents, errs
@@ -48,7 +50,9 @@ func parseStreamFast(name string, data []byte) (documents []document) {
 		if !good || p.expandedCount > 0 || n.kind != kindObject { // an alias could be of another document
 			return nil
 		}
-		documents = append(documents, document{Place{name, i + 1, n.line}, n, sourceSpan{data: text, lineOffset: before[i]}})
+		documents = append(documents, document{
+			Place{name, i + 1, n.line}, n, sourceSpan{data: text, lineOffset: before[i]},
+		})
 	}
 	if d.Decode(new(yaml.Node)) != io.EOF {
 		return nil
@@ -69,6 +73,7 @@ func isEmptyDocument(text []byte) bool {
 // isOrdinary tells whether only a line "---" ends a document of the stream, and only a line feed ends a line.
 func isSimpleStream(data []byte) bool {
 	has := func(s string) bool { return bytes.Contains(data, []byte(s)) }
-	return bytes.Count(data, []byte("\r")) == bytes.Count(data, []byte("\r\n")) && !bytes.HasPrefix(data, []byte("%")) && !bytes.HasPrefix(data, []byte("...")) &&
+	return bytes.Count(data, []byte("\r")) == bytes.Count(data, []byte("\r\n")) &&
+		!bytes.HasPrefix(data, []byte("%")) && !bytes.HasPrefix(data, []byte("...")) &&
 		!slices.ContainsFunc([]string{"\n...", "\n%", "--- ", "---\t", "\u0085", "\u2028", "\u2029", "\ufeff"}, has)
 }

@@ -37,10 +37,12 @@ func (p *Plan) meshAt(s migrationState) (*manifest.Set, error) {
 	set := p.originalMesh.Clone(p.Namespace, labels)
 	if s.replacedDeleted {
 		set.Policies = slices.DeleteFunc(set.Policies, func(x manifest.Policy) bool {
-			return slices.Contains(p.Replaced, istio.Object{Kind: "AuthorizationPolicy", Namespace: x.Namespace, Name: x.Name})
+			return slices.Contains(p.Replaced,
+				istio.Object{Kind: "AuthorizationPolicy", Namespace: x.Namespace, Name: x.Name})
 		})
 		set.Authentications = slices.DeleteFunc(set.Authentications, func(x manifest.RequestAuthentication) bool {
-			return slices.Contains(p.Replaced, istio.Object{Kind: "RequestAuthentication", Namespace: x.Namespace, Name: x.Name})
+			return slices.Contains(p.Replaced,
+				istio.Object{Kind: "RequestAuthentication", Namespace: x.Namespace, Name: x.Name})
 		})
 	}
 	set.Policies = append(set.Policies, added.Policies...)
@@ -51,10 +53,13 @@ func (p *Plan) meshAt(s migrationState) (*manifest.Set, error) {
 		set.Authentications = p.originalMesh.Authentications
 	}
 	set.Mesh.Gateways = append(set.Mesh.Gateways, added.Mesh.Gateways...)
-	waypoint := &istio.Object{Group: "gateway.networking.k8s.io", Kind: "Gateway", Namespace: p.Namespace, Name: p.Waypoint}
+	waypoint := &istio.Object{
+		Group: "gateway.networking.k8s.io", Kind: "Gateway", Namespace: p.Namespace, Name: p.Waypoint,
+	}
 	for i := range set.Mesh.Services {
 		svc := &set.Mesh.Services[i]
-		if s.servicesBound && svc.Kind == "Service" && svc.Namespace == p.Namespace && slices.Contains(p.Services, svc.Name) {
+		if s.servicesBound && svc.Kind == "Service" && svc.Namespace == p.Namespace &&
+			slices.Contains(p.Services, svc.Name) {
 			svc.Waypoint = waypoint
 		}
 	}
@@ -79,7 +84,9 @@ type Difference struct {
 // Compare returns the decisions that differ between the sidecars and the completed
 // migration, other than the waypoint's own access to the pods.
 func (p *Plan) Compare() ([]Difference, error) {
-	after, err := p.meshAt(migrationState{filesApplied: len(p.Files), servicesBound: true, podsRestarted: true, replacedDeleted: true})
+	after, err := p.meshAt(migrationState{
+		filesApplied: len(p.Files), servicesBound: true, podsRestarted: true, replacedDeleted: true,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -104,14 +111,19 @@ func (p *Plan) Compare() ([]Difference, error) {
 				options.Defaults.Port = options.Ports[0]
 			}
 			name := manifest.ObjectName(target)
-			pathOptions := proxypath.Options{TargetOptions: manifest.TargetOptions{For: name, TCP: tcp}, SkipNameCheck: true}
-			report, err := policydiff.Compare(policydiff.Side{Set: p.originalMesh, PathOptions: paths, Options: pathOptions},
+			pathOptions := proxypath.Options{
+				TargetOptions: manifest.TargetOptions{For: name, TCP: tcp}, SkipNameCheck: true,
+			}
+			report, err := policydiff.Compare(policydiff.Side{
+				Set: p.originalMesh, PathOptions: paths, Options: pathOptions,
+			},
 				policydiff.Side{Set: after, PathOptions: paths, Options: pathOptions}, options)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", name, err)
 			}
 			report.Changes = slices.DeleteFunc(report.Changes, func(c policydiff.Change) bool {
-				return target.Kind == "Workload" && c.After.Result == policydiff.Allowed && strings.TrimPrefix(c.Witness.Source, "spiffe://") == p.WaypointIdentity
+				return target.Kind == "Workload" && c.After.Result == policydiff.Allowed &&
+					strings.TrimPrefix(c.Witness.Source, "spiffe://") == p.WaypointIdentity
 			})
 			if len(report.Changes) > 0 || report.Coverage.Truncated {
 				differences = append(differences, Difference{name, tcp, report.Changes, report.Coverage.Truncated})

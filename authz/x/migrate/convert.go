@@ -44,9 +44,12 @@ func (p *planner) recordUnenforced(s sourceResource, covered []*service) {
 			continue
 		}
 		selectsAny = true
-		hasService := slices.ContainsFunc(p.services, func(svc *service) bool { return slices.Contains(svc.workloads, w) })
+		hasService := slices.ContainsFunc(p.services, func(svc *service) bool {
+			return slices.Contains(svc.workloads, w)
+		})
 		if !hasService && !w.Gateway && s.needsHTTP() {
-			p.addLimitation("%s has HTTP rules for workload %s, but a waypoint cannot enforce them because the workload has no Service", s, w.Name)
+			p.addLimitation("%s has HTTP rules for workload %s, but a waypoint cannot enforce them because the "+
+				"workload has no Service", s, w.Name)
 		}
 	}
 	if s.Namespace != p.Namespace {
@@ -55,7 +58,9 @@ func (p *planner) recordUnenforced(s sourceResource, covered []*service) {
 	if !selectsAny && s.needsHTTP() {
 		p.addLimitation("%s selects no Service or workload in the input, so its HTTP rules were not converted", s)
 	}
-	hasGateway := slices.ContainsFunc(p.originalMesh.Mesh.Gateways, func(g istio.Gateway) bool { return g.Namespace == p.Namespace && !g.IsWaypoint() }) ||
+	hasGateway := slices.ContainsFunc(p.originalMesh.Mesh.Gateways, func(g istio.Gateway) bool {
+		return g.Namespace == p.Namespace && !g.IsWaypoint()
+	}) ||
 		slices.ContainsFunc(p.originalMesh.Workloads(p.Namespace), func(w *istio.Workload) bool { return w.Gateway })
 	if hasGateway && len(s.selector.GetMatchLabels()) == 0 {
 		p.addLimitation("%s also applies to the gateways in the namespace; write a policy for those gateways before "+
@@ -67,7 +72,8 @@ func (p *planner) recordUnenforced(s sourceResource, covered []*service) {
 	for _, rule := range s.policy.Spec.GetRules() {
 		for _, c := range rule.GetWhen() {
 			if c.GetKey() == "destination.ip" {
-				p.addLimitation("%s matches destination.ip, which is the Service's address at a waypoint instead of the pod's", s)
+				p.addLimitation(
+					"%s matches destination.ip, which is the Service's address at a waypoint instead of the pod's", s)
 			}
 		}
 	}
@@ -112,7 +118,9 @@ func (p *planner) addWaypointPolicies(s sourceResource, covered []*service) {
 		spec := proto.CloneOf(s.policy.Spec)
 		spec.Selector = nil
 		if usesPorts(spec) {
-			spec.Rules = slices.DeleteFunc(spec.Rules, func(r *securityv1beta1.Rule) bool { return !p.portMapOf(svc).translate(r) })
+			spec.Rules = slices.DeleteFunc(spec.Rules, func(r *securityv1beta1.Rule) bool {
+				return !p.portMapOf(svc).translate(r)
+			})
 		}
 		if len(spec.Rules) == 0 && spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW {
 			continue
@@ -157,7 +165,8 @@ func (p *planner) addZtunnelPolicy(s sourceResource) {
 		spec.Action, spec.Rules = securityv1beta1.AuthorizationPolicy_DENY, old.Rules
 		for _, r := range spec.Rules {
 			widenToL4(r)
-			r.When = append(r.When, &securityv1beta1.Condition{Key: "source.principal", NotValues: []string{p.WaypointIdentity}})
+			r.When = append(r.When,
+				&securityv1beta1.Condition{Key: "source.principal", NotValues: []string{p.WaypointIdentity}})
 		}
 	default: // AUDIT does not affect decisions.
 	}

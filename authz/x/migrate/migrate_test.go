@@ -41,28 +41,35 @@ metadata: {name: %[1]s-%[2]s, namespace: shop}
 spec:
   template:
     metadata: {labels: {app: %[1]s, version: %[2]s}}
-    spec: {serviceAccountName: %[1]s, containers: [{name: a, ports: [{name: admin, containerPort: 9090}]}]}`, w[0], w[1]))
+    spec: {serviceAccountName: %[1]s, containers: [{name: a, ports: [{name: admin, containerPort: 9090}]}]}`,
+			w[0], w[1]))
 	}
 	for i := range 1 + r.IntN(3) {
 		var rules []string
 		for range 1 + r.IntN(2) {
 			rules = append(rules, "{"+strings.Join(slices.DeleteFunc([]string{
 				pick(r, "", "", "from: [{source: {namespaces: [web]}}]", "from: [{source: {notNamespaces: [web]}}]",
-					"from: [{source: {principals: [cluster.local/ns/web/sa/front]}}, {source: {requestPrincipals: ['*']}}]"),
-				pick(r, "", "to: [{operation: {methods: [GET]}}]", "to: [{operation: {paths: [/admin], ports: ['9090']}}]",
+					"from: [{source: {principals: [cluster.local/ns/web/sa/front]}}, {source: "+
+						"{requestPrincipals: ['*']}}]"),
+				pick(r, "", "to: [{operation: {methods: [GET]}}]",
+					"to: [{operation: {paths: [/admin], ports: ['9090']}}]",
 					"to: [{operation: {ports: ['8080', '7070']}}]", "to: [{operation: {notPorts: ['7070']}}]",
 					"to: [{operation: {ports: ['7070']}}, {operation: {notPorts: ['8080'], notMethods: [GET]}}]"),
 				pick(r, "", "", "", "when: [{key: destination.port, values: ['5432', '9090']}]",
-					"when: [{key: destination.port, notValues: ['7070']}]", "when: [{key: 'request.headers[x-role]', values: [admin]}]"),
+					"when: [{key: destination.port, notValues: ['7070']}]",
+					"when: [{key: 'request.headers[x-role]', values: [admin]}]"),
 			}, func(s string) bool { return s == "" }), ", ")+"}")
 		}
 		documents = append(documents, fmt.Sprintf(
-			"apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: p%d, namespace: %s}\nspec: {%s action: %s, rules: [%s]}",
-			i, pick(r, "shop", "shop", "shop", "shop", "istio-system"), randomSelector(r), pick(r, "ALLOW", "ALLOW", "DENY"), strings.Join(rules, ", ")))
+			"apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: p%d, namespace: "+
+				"%s}\nspec: {%s action: %s, rules: [%s]}",
+			i, pick(r, "shop", "shop", "shop", "shop", "istio-system"), randomSelector(r),
+			pick(r, "ALLOW", "ALLOW", "DENY"), strings.Join(rules, ", ")))
 	}
 	if r.IntN(2) == 0 {
-		documents = append(documents, "apiVersion: security.istio.io/v1\nkind: RequestAuthentication\nmetadata: {name: jwt, namespace: shop}\n"+
-			"spec: {"+randomSelector(r)+" jwtRules: [{issuer: login, jwksUri: 'https://login.example/keys'}]}")
+		documents = append(documents,
+			"apiVersion: security.istio.io/v1\nkind: RequestAuthentication\nmetadata: {name: jwt, namespace: shop}\n"+
+				"spec: {"+randomSelector(r)+" jwtRules: [{issuer: login, jwksUri: 'https://login.example/keys'}]}")
 	}
 	return strings.Join(documents, "\n---\n")
 }
@@ -94,7 +101,9 @@ func randomRequest(r *rand.Rand) (target string, q query.Query) {
 
 func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) proxypath.Decision {
 	t.Helper()
-	result, err := j.Evaluate(proxypath.Options{TargetOptions: manifest.TargetOptions{For: target}, SkipNameCheck: true}, &q)
+	result, err := j.Evaluate(proxypath.Options{
+		TargetOptions: manifest.TargetOptions{For: target}, SkipNameCheck: true,
+	}, &q)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +118,9 @@ func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) 
 //     mesh-wide DENY policy, which cannot be replaced, also sees the waypoint;
 //   - no step of the migration allows a request that the sidecars denied.
 func TestMigrationPreservesDecisions(t *testing.T) {
-	words := map[proxypath.Decision]string{proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied, proxypath.Depends: policydiff.Depends}
+	words := map[proxypath.Decision]string{
+		proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied, proxypath.Depends: policydiff.Depends,
+	}
 	changed, unchanged := 0, 0
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 44))
@@ -131,7 +142,8 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 			states = append(states, migrationState{filesApplied: files})
 		}
 		all := len(plan.Files)
-		states = append(states, migrationState{all, true, false, false}, migrationState{all, true, true, false}, migrationState{all, true, true, true})
+		states = append(states, migrationState{all, true, false, false}, migrationState{all, true, true, false},
+			migrationState{all, true, true, true})
 		var judges []*proxypath.Evaluator
 		for _, s := range states {
 			set, err := plan.meshAt(s)
@@ -147,7 +159,8 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 			target, q := randomRequest(r)
 			before, after := decide(t, judges[0], target, q), decide(t, judges[len(judges)-1], target, q)
 			fail := func(problem string) {
-				t.Fatalf("seed %d, %s, %v: %s (%s before, %s after)\n%s", seed, target, &q, problem, before, after, text)
+				t.Fatalf("seed %d, %s, %v: %s (%s before, %s after)\n%s", seed, target, &q, problem,
+					before, after, text)
 			}
 			for i, j := range judges {
 				if before == proxypath.Deny && decide(t, j, target, q) != proxypath.Deny {
@@ -159,13 +172,15 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 				continue
 			}
 			changed++
-			if name, ok := strings.CutPrefix(target, "Service/shop/"); ok && slices.Contains(plan.Services, name) && !meshWideDeny {
+			if name, ok := strings.CutPrefix(target, "Service/shop/"); ok &&
+				slices.Contains(plan.Services, name) && !meshWideDeny {
 				fail("the waypoint decides differently")
 			}
 			if !slices.ContainsFunc(differences, func(d Difference) bool {
-				return d.Target == target && d.TCP == q.TCP && slices.ContainsFunc(d.Changes, func(c policydiff.Change) bool {
-					return c.Before.Result == words[before] && c.After.Result == words[after]
-				})
+				return d.Target == target && d.TCP == q.TCP &&
+					slices.ContainsFunc(d.Changes, func(c policydiff.Change) bool {
+						return c.Before.Result == words[before] && c.After.Result == words[after]
+					})
 			}) {
 				fail("the change is not reported")
 			}

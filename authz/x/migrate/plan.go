@@ -115,7 +115,8 @@ func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
 	}
 	sources := p.resourcesToConvert()
 	if len(sources) == 0 {
-		return nil, fmt.Errorf("the input has no AuthorizationPolicy or RequestAuthentication for the pods of namespace %s", namespace)
+		return nil, fmt.Errorf(
+			"the input has no AuthorizationPolicy or RequestAuthentication for the pods of namespace %s", namespace)
 	}
 	p.bindServices(sources)
 	for _, s := range sources {
@@ -139,7 +140,8 @@ func withSidecars(set *manifest.Set, namespace string) (*manifest.Set, error) {
 	hasSidecar := func(w *istio.Workload) bool { return w.Mode == istio.HasSidecar && !w.Gateway }
 	if mode != istio.ModeUnknown {
 		if mode != istio.HasSidecar && !slices.ContainsFunc(set.Workloads(namespace), hasSidecar) {
-			return nil, fmt.Errorf("namespace %s has no sidecars according to its labels, so there is nothing to migrate", namespace)
+			return nil, fmt.Errorf(
+				"namespace %s has no sidecars according to its labels, so there is nothing to migrate", namespace)
 		}
 		return set, nil
 	}
@@ -169,7 +171,8 @@ func (p *planner) addGateway() error {
 	case g == nil:
 		p.files[WaypointFile].addGateway(p.Namespace, p.Waypoint)
 	case !g.IsWaypoint() || !g.Takes("service"):
-		return fmt.Errorf("the Gateway %s/%s is not a waypoint for Services; choose another name with --waypoint", p.Namespace, p.Waypoint)
+		return fmt.Errorf("the Gateway %s/%s is not a waypoint for Services; choose another name with --waypoint",
+			p.Namespace, p.Waypoint)
 	default:
 		account = cmp.Or(g.ServiceAccount, account)
 	}
@@ -191,17 +194,24 @@ func (p *planner) resourcesToConvert() (sources []sourceResource) {
 		}
 		s.selector = spec.GetSelector()
 		labels := s.selector.GetMatchLabels()
-		if len(labels) > 0 && (p.originalMesh.IsGateway(s.Namespace, labels) || p.originalMesh.SelectsGateway(s.Namespace, labels)) {
+		if len(labels) > 0 &&
+			(p.originalMesh.IsGateway(s.Namespace, labels) || p.originalMesh.SelectsGateway(s.Namespace, labels)) {
 			return
 		}
 		sources = append(sources, s)
 	}
 	for i := range p.originalMesh.Policies {
 		policy := &p.originalMesh.Policies[i].Policy
-		add(sourceResource{Object: istio.Object{Kind: "AuthorizationPolicy", Namespace: policy.Namespace, Name: policy.Name}, policy: policy}, policy.Spec)
+		add(sourceResource{
+			Object: istio.Object{Kind: "AuthorizationPolicy", Namespace: policy.Namespace, Name: policy.Name},
+			policy: policy,
+		}, policy.Spec)
 	}
 	for _, a := range p.originalMesh.Authentications {
-		add(sourceResource{Object: istio.Object{Kind: "RequestAuthentication", Namespace: a.Namespace, Name: a.Name}, authentication: a.Spec}, a.Spec)
+		add(sourceResource{
+			Object:         istio.Object{Kind: "RequestAuthentication", Namespace: a.Namespace, Name: a.Name},
+			authentication: a.Spec,
+		}, a.Spec)
 	}
 	return sources
 }
@@ -248,14 +258,20 @@ func (p *planner) bindServices(sources []sourceResource) {
 			continue
 		}
 		if s.workloads = p.originalMesh.WorkloadsWithLabels(s.Namespace, s.Selector); len(s.workloads) == 0 {
-			s.workloads, s.workloadAssumed = []*istio.Workload{{Namespace: s.Namespace, Labels: maps.Clone(s.Selector)}}, true
-			p.addLimitation("the input has no workload for %s %s/%s, so direct requests to its pods were not compared", s.Kind, s.Namespace, s.Name)
+			s.workloads, s.workloadAssumed = []*istio.Workload{
+				{Namespace: s.Namespace, Labels: maps.Clone(s.Selector)},
+			}, true
+			p.addLimitation("the input has no workload for %s %s/%s, so direct requests to its pods were not compared",
+				s.Kind, s.Namespace, s.Name)
 		}
 		reason := p.waypointBlocker(s, sources)
 		if s.usesWaypoint = reason == ""; s.usesWaypoint {
 			p.Services = append(p.Services, s.Name)
-		} else if slices.ContainsFunc(sources, func(x sourceResource) bool { return x.needsHTTP() && s.coverage(x.selector) != noPods }) {
-			p.addLimitation("%s %s/%s will not use the waypoint, so its HTTP rules are not enforced as written: %s", s.Kind, s.Namespace, s.Name, reason)
+		} else if slices.ContainsFunc(sources, func(x sourceResource) bool {
+			return x.needsHTTP() && s.coverage(x.selector) != noPods
+		}) {
+			p.addLimitation("%s %s/%s will not use the waypoint, so its HTTP rules are not enforced as written: %s",
+				s.Kind, s.Namespace, s.Name, reason)
 		}
 		p.services = append(p.services, s)
 	}
@@ -276,7 +292,8 @@ func (p *planner) waypointBlocker(s *service, sources []sourceResource) string {
 		case covered == somePods:
 			return fmt.Sprintf("%s selects only some of its pods; give those pods a separate Service", x)
 		case covered == allPods && x.policy != nil && usesPorts(x.policy.Spec) && p.portMapOf(s) == nil:
-			return fmt.Sprintf("%s matches ports, but the Service's target ports are unknown or differ between its pods", x)
+			return fmt.Sprintf(
+				"%s matches ports, but the Service's target ports are unknown or differ between its pods", x)
 		}
 	}
 	return ""

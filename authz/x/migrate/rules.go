@@ -31,7 +31,9 @@ func toNeedsHTTP(t *securityv1beta1.Rule_To) bool {
 }
 
 func conditionNeedsHTTP(c *securityv1beta1.Condition) bool {
-	return !slices.Contains([]string{"source.ip", "source.namespace", "source.principal", "destination.ip", "destination.port"}, c.GetKey())
+	return !slices.Contains([]string{
+		"source.ip", "source.namespace", "source.principal", "destination.ip", "destination.port",
+	}, c.GetKey())
 }
 
 func ruleNeedsHTTP(r *securityv1beta1.Rule) bool {
@@ -65,8 +67,12 @@ func dropMatchAll(r *securityv1beta1.Rule) {
 
 func usesPorts(spec *securityv1beta1.AuthorizationPolicy) bool {
 	return slices.ContainsFunc(spec.GetRules(), func(r *securityv1beta1.Rule) bool {
-		return slices.ContainsFunc(r.GetTo(), func(t *securityv1beta1.Rule_To) bool { return proto.Size(l4Operation(t.GetOperation())) > 0 }) ||
-			slices.ContainsFunc(r.GetWhen(), func(c *securityv1beta1.Condition) bool { return c.GetKey() == "destination.port" })
+		return slices.ContainsFunc(r.GetTo(), func(t *securityv1beta1.Rule_To) bool {
+			return proto.Size(l4Operation(t.GetOperation())) > 0
+		}) ||
+			slices.ContainsFunc(r.GetWhen(), func(c *securityv1beta1.Condition) bool {
+				return c.GetKey() == "destination.port"
+			})
 	})
 }
 

@@ -71,7 +71,8 @@ func ComparisonKey(before, after Side, changed func(policy string) bool) (key st
 		return "", false, err
 	}
 	a, b := was.key(), is.key()
-	same = a == b && !slices.ContainsFunc(is.policies, func(p istio.Policy) bool { return changed(p.Namespace + "/" + p.Name) })
+	same = a == b &&
+		!slices.ContainsFunc(is.policies, func(p istio.Policy) bool { return changed(p.Namespace + "/" + p.Name) })
 	return a + "\n" + b, same, nil
 }
 
@@ -95,7 +96,8 @@ func (j *sideEvaluator) planKey(plan *proxypath.Plan) string {
 		fmt.Fprintf(&b, "\n%v", w.Condition != "")
 		for i := range w.Proxies {
 			p := &w.Proxies[i]
-			fmt.Fprintf(&b, "; %v %v %v %v %v %v %v", p.Enforcer, p.Port, p.WaypointIdentity, p.Target.TCP, p.Target.TrustDomains, len(p.Routes), p.NoIdentity)
+			fmt.Fprintf(&b, "; %v %v %v %v %v %v %v", p.Enforcer, p.Port, p.WaypointIdentity, p.Target.TCP,
+				p.Target.TrustDomains, len(p.Routes), p.NoIdentity)
 			fmt.Fprint(&b, p.Rejection != "")
 			var names []string
 			for _, i := range j.Set.PolicyIndexesFor(&p.Target.Target) {
@@ -129,7 +131,10 @@ func (j *sideEvaluator) clientPathKey(client string) string {
 
 // target is what requests are made for: the client's side, whoever enforces the policies.
 func (j *sideEvaluator) witnessTarget() istio.Target {
-	t := istio.Target{Version: j.options.Version, TrustDomains: j.options.TrustDomains, RootNamespace: j.Set.RootNamespace(), TCP: j.plan.TCP}
+	t := istio.Target{
+		Version: j.options.Version, TrustDomains: j.options.TrustDomains, RootNamespace: j.Set.RootNamespace(),
+		TCP: j.plan.TCP,
+	}
 	if len(t.TrustDomains) == 0 {
 		t.TrustDomains = j.Set.TrustDomains()
 	}
@@ -139,13 +144,16 @@ func (j *sideEvaluator) witnessTarget() istio.Target {
 // swap is the judge with the other side's form of a policy in place of its own.
 func (j *sideEvaluator) withPolicyFrom(e *PolicyEdit, other *manifest.Set) *sideEvaluator {
 	out := *j
-	out.Evaluator = proxypath.Evaluator{Set: j.Set, PathOptions: j.PathOptions, TransformPolicies: func(_ *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
-		policies = slices.DeleteFunc(slices.Clone(policies), func(p istio.Policy) bool { return p.Namespace == e.Namespace && p.Name == e.Name })
-		if p := other.Policy(e.Namespace, e.Name); p != nil {
-			policies = append(policies, p.Policy)
-		}
-		return policies
-	}}
+	out.Evaluator = proxypath.Evaluator{Set: j.Set, PathOptions: j.PathOptions,
+		TransformPolicies: func(_ *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
+			policies = slices.DeleteFunc(slices.Clone(policies), func(p istio.Policy) bool {
+				return p.Namespace == e.Namespace && p.Name == e.Name
+			})
+			if p := other.Policy(e.Namespace, e.Name); p != nil {
+				policies = append(policies, p.Policy)
+			}
+			return policies
+		}}
 	return &out
 }
 
@@ -156,7 +164,11 @@ func (j *sideEvaluator) decide(q *query.Query) Decision {
 		return Decision{}
 	}
 	decision, decider := result.Decision()
-	out := Decision{Result: map[proxypath.Decision]string{proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.Delegate: Delegated, proxypath.Depends: Depends}[decision]}
+	out := Decision{
+		Result: map[proxypath.Decision]string{
+			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.Delegate: Delegated, proxypath.Depends: Depends,
+		}[decision],
+	}
 	if decision == proxypath.Depends {
 		out.DecidedBy = result.DescribeOutcomes()
 		return out
@@ -171,7 +183,8 @@ func (j *sideEvaluator) decide(q *query.Query) Decision {
 	}
 	switch v := decider.Verdict; {
 	case decision == proxypath.Delegate:
-		out.DecidedBy, out.Source = fmt.Sprintf("%s, delegated to provider %s", ruleName(v.Custom.Source, v.Custom.Policy), v.Custom.Source.Provider), v.Custom.Source
+		out.DecidedBy, out.Source = fmt.Sprintf("%s, delegated to provider %s",
+			ruleName(v.Custom.Source, v.Custom.Policy), v.Custom.Source.Provider), v.Custom.Source
 	case v.Policy != "":
 		out.DecidedBy, out.Source = ruleName(v.Source, v.Policy), v.Source
 	case !v.Allowed:

@@ -17,7 +17,8 @@ import (
 func TestCompareFixtures(t *testing.T) {
 	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.Parse(text)
-		got := prose + "-- before --\n" + sections["before"] + "-- after --\n" + sections["after"] + "-- report --\n" + compareAndFormat(t, sections["before"], sections["after"])
+		got := prose + "-- before --\n" + sections["before"] + "-- after --\n" + sections["after"] + "-- report --\n" +
+			compareAndFormat(t, sections["before"], sections["after"])
 		return got
 	})
 }
@@ -46,5 +47,8 @@ func newSide(t *testing.T, text string) policydiff.Side {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return policydiff.Side{Set: set, Options: proxypath.Options{TargetOptions: manifest.TargetOptions{For: "Service/shop/cart"}}, PathOptions: pathnorm.Base}
+	return policydiff.Side{
+		Set: set, Options: proxypath.Options{TargetOptions: manifest.TargetOptions{For: "Service/shop/cart"}},
+		PathOptions: pathnorm.Base,
+	}
 }

@@ -98,7 +98,8 @@ type PolicyEdit struct {
 }
 
 func (c Change) String() string {
-	return fmt.Sprintf("%s -> %s  %s -> %s: %v", c.Before.Result, c.After.Result, c.Before.DecidedBy, c.After.DecidedBy, &c.Witness)
+	return fmt.Sprintf("%s -> %s  %s -> %s: %v", c.Before.Result, c.After.Result, c.Before.DecidedBy,
+		c.After.DecidedBy, &c.Witness)
 }
 
 // Compare asks both sides. An error is one of the policies.
@@ -124,7 +125,10 @@ func Compare(before, after Side, o Options) (*Report, error) {
 		return report, nil
 	}
 	issuers := slices.Concat(was.issuers, is.issuers)
-	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{Target: is.witnessTarget(), PathOptions: after.PathOptions, Defaults: o.Defaults, Issuers: issuers, Ports: o.Ports, Limit: o.Limit})
+	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{
+		Target: is.witnessTarget(), PathOptions: after.PathOptions, Defaults: o.Defaults, Issuers: issuers,
+		Ports: o.Ports, Limit: o.Limit,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +153,8 @@ func Compare(before, after Side, o Options) (*Report, error) {
 	for i := range found.Queries {
 		q := &found.Queries[i]
 		pair := [2]Decision{was.decide(q), is.decide(q)}
-		if pair[0].Result == pair[1].Result && (pair[0].Result != Delegated || pair[0].Source.Provider == pair[1].Source.Provider) {
+		if pair[0].Result == pair[1].Result &&
+			(pair[0].Result != Delegated || pair[0].Source.Provider == pair[1].Source.Provider) {
 			continue
 		}
 		j, known := at[pair]
@@ -172,7 +177,8 @@ func Compare(before, after Side, o Options) (*Report, error) {
 	}
 	// What opens comes first: it is what a reviewer must not miss.
 	slices.SortStableFunc(report.Changes, func(a, b Change) int {
-		return cmp.Or(-cmp.Compare(a.After.permissiveness(), b.After.permissiveness()), cmp.Compare(a.Before.DecidedBy, b.Before.DecidedBy), cmp.Compare(a.After.DecidedBy, b.After.DecidedBy))
+		return cmp.Or(-cmp.Compare(a.After.permissiveness(), b.After.permissiveness()),
+			cmp.Compare(a.Before.DecidedBy, b.Before.DecidedBy), cmp.Compare(a.After.DecidedBy, b.After.DecidedBy))
 	})
 	for i := range report.Edits {
 		if err := report.markEffect(&report.Edits[i], was, is); err != nil {
@@ -252,9 +258,11 @@ func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio
 		p := &before[i]
 		switch o := is[[2]string{p.Namespace, p.Name}]; {
 		case o == nil:
-			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, Kind: "removed"}), append(all, *p)
+			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, Kind: "removed"}),
+				append(all, *p)
 		case !proto.Equal(o.Spec, p.Spec) || o.Annotations[istio.DryRun] != p.Annotations[istio.DryRun]:
-			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, Kind: "changed"}), append(all, *p, *o)
+			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, Kind: "changed"}),
+				append(all, *p, *o)
 		default:
 			same = append(same, *p)
 		}

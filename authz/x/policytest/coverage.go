@@ -53,7 +53,10 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 	for i := range all {
 		of[all[i].PolicyIndex] = append(of[all[i].PolicyIndex], i)
 	}
-	return coverageTracker{alternatives: all, hit: make([]bool, len(all)), policyApplied: make([]bool, len(policies)), policies: policies, alternativesByPolicy: of}
+	return coverageTracker{
+		alternatives: all, hit: make([]bool, len(all)), policyApplied: make([]bool, len(policies)), policies: policies,
+		alternativesByPolicy: of,
+	}
 }
 
 // asked is an alternative as requests for one target are put to it.
@@ -134,7 +137,10 @@ func (c *coverageTracker) result() Coverage {
 			out.Hit++
 			continue
 		}
-		m := MissedAlternative{Policy: a.Policy().Namespace + "/" + a.Policy().Name, Part: a.LocationInPolicy(), PolicyIndex: a.PolicyIndex, Field: alternativeField(a)}
+		m := MissedAlternative{
+			Policy: a.Policy().Namespace + "/" + a.Policy().Name, Part: a.LocationInPolicy(),
+			PolicyIndex: a.PolicyIndex, Field: alternativeField(a),
+		}
 		if !c.policyApplied[a.PolicyIndex] {
 			m.Reason = "no case has a target that this policy applies to"
 		}

@@ -23,10 +23,14 @@ type Environment struct {
 func (a *Environment) Run(cases []Case) (*Result, error) {
 	policies := a.Set.IstioPolicies()
 	// Mistakes are told also in policies that no case is about.
-	if _, err := istio.Compile(policies, istio.Target{Version: a.TargetOptions.Version, RootNamespace: a.Set.RootNamespace()}); err != nil {
+	if _, err := istio.Compile(policies,
+		istio.Target{Version: a.TargetOptions.Version, RootNamespace: a.Set.RootNamespace()}); err != nil {
 		return nil, a.Set.LocateErrors(err)
 	}
-	r := &runner{Environment: a, evaluator: proxypath.Evaluator{Set: a.Set, PathOptions: a.PathOptions}, coverage: newCoverageTracker(policies), probes: map[*proxypath.ProxyRules][]coverageProbe{}}
+	r := &runner{
+		Environment: a, evaluator: proxypath.Evaluator{Set: a.Set, PathOptions: a.PathOptions},
+		coverage: newCoverageTracker(policies), probes: map[*proxypath.ProxyRules][]coverageProbe{},
+	}
 	out := &Result{}
 	for _, c := range cases {
 		o, err := r.runCase(c)
@@ -44,5 +48,8 @@ func reasonInPolicyTerms(r authz.Reason) authz.Reason {
 	if r.Attribute == "any" { // istiod makes of a policy without rules one that matches nothing
 		return authz.Reason{Attribute: "the number of rules", Wanted: "at least 1", Got: "0"}
 	}
-	return authz.Reason{Attribute: reasontext.AttributeName(r.Attribute), Wanted: reasontext.FormatExpected(r.Attribute, r.Wanted), Got: reasontext.FormatActual(r.Attribute, r.Got)}
+	return authz.Reason{
+		Attribute: reasontext.AttributeName(r.Attribute), Wanted: reasontext.FormatExpected(r.Attribute, r.Wanted),
+		Got: reasontext.FormatActual(r.Attribute, r.Got),
+	}
 }

@@ -16,7 +16,8 @@ import (
 // entryFields may stand in an entry of from or to, requestFields also in a case and in defaults.
 var (
 	entryFields = []string{
-		"source", "sourceIp", "remoteIp", "jwt", "method", "path", "host", "scheme", "headers", "port", "destinationIp", "sni", "tcp", "metadata",
+		"source", "sourceIp", "remoteIp", "jwt", "method", "path", "host", "scheme", "headers", "port", "destinationIp",
+		"sni", "tcp", "metadata",
 	}
 	requestFields = append([]string{"for"}, entryFields...)
 )
@@ -36,7 +37,9 @@ func (p *parser) parseField(key string, n *yaml.Node, at string, f *fieldSetters
 		f.add(func(c *Case) { c.Query.Headers = mergeHeaders(c.Query.Headers, headers) })
 	case "metadata":
 		filters := map[string]map[string]any{}
-		p.forEachMember(n, at, func(filter string, v *yaml.Node) { filters[filter] = p.parseFreeformObject(v, at+"."+filter) })
+		p.forEachMember(n, at, func(filter string, v *yaml.Node) {
+			filters[filter] = p.parseFreeformObject(v, at+"."+filter)
+		})
 		f.add(func(c *Case) { c.Query.Metadata = filters })
 	case "tcp":
 		var tcp bool
@@ -56,7 +59,9 @@ func (p *parser) parseField(key string, n *yaml.Node, at string, f *fieldSetters
 			p.fail(n, at, "%q is not an IP address", n.Value)
 		}
 		f.add(func(c *Case) {
-			*map[string]*netip.Addr{"sourceIp": &c.Query.SourceIP, "remoteIp": &c.Query.RemoteIP, "destinationIp": &c.Query.DestinationIP}[key] = addr
+			*map[string]*netip.Addr{
+				"sourceIp": &c.Query.SourceIP, "remoteIp": &c.Query.RemoteIP, "destinationIp": &c.Query.DestinationIP,
+			}[key] = addr
 		})
 	default:
 		text := p.parseString(n, at)
@@ -68,7 +73,8 @@ func (p *parser) parseField(key string, n *yaml.Node, at string, f *fieldSetters
 		}
 		f.add(func(c *Case) {
 			*map[string]*string{
-				"for": &c.For, "source": &c.Query.Source, "method": &c.Query.Method, "path": &c.Query.Path, "host": &c.Query.Host,
+				"for": &c.For, "source": &c.Query.Source, "method": &c.Query.Method, "path": &c.Query.Path,
+				"host":   &c.Query.Host,
 				"scheme": &c.Query.Scheme, "sni": &c.Query.ServerName,
 			}[key] = text
 		})

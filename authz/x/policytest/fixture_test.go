@@ -41,7 +41,9 @@ func runTable(t *testing.T, policies, table string) (text, junit string) {
 		return "error:\n" + err.Error() + "\n", ""
 	}
 	var a, b strings.Builder
-	if err := result.WriteText(&a, func(policy int, field string) string { return set.Policies[policy].PlaceOf(field).String() }); err != nil {
+	if err := result.WriteText(&a, func(policy int, field string) string {
+		return set.Policies[policy].PlaceOf(field).String()
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if err := result.WriteJUnit(&b); err != nil {

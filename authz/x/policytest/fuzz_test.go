@@ -9,8 +9,10 @@ import (
 // Whatever stands in a file, reading it ends with cases or with errors that name the file.
 func FuzzParse(f *testing.F) {
 	for _, s := range []string{
-		"cases: [{name: a, from: [x/y], to: GET /, expect: allow}]", "cases: [{name: a, <<: &a {expect: deny}, from: *a}]",
-		"a: &a [*a]", "defaults: {jwt: {a: [1, null]}, headers: {x: [1]}}\ncases: []", "cases: [{name: a, expect: {x/y: [deny]}, to: [TCP]}]", "- 1", "", "{[",
+		"cases: [{name: a, from: [x/y], to: GET /, expect: allow}]",
+		"cases: [{name: a, <<: &a {expect: deny}, from: *a}]",
+		"a: &a [*a]", "defaults: {jwt: {a: [1, null]}, headers: {x: [1]}}\ncases: []",
+		"cases: [{name: a, expect: {x/y: [deny]}, to: [TCP]}]", "- 1", "", "{[",
 	} {
 		f.Add(s)
 	}

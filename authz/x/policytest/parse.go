@@ -151,25 +151,27 @@ func (p *parser) parseCase(n *yaml.Node, at string) []Case {
 	c := Case{File: p.file, Line: n.Line}
 	var own fieldSetters
 	var from, to, expect *yaml.Node
-	ok := p.forEachKnownMember(n, at, append([]string{"name", "from", "to", "expect", "by"}, requestFields...), func(key string, v *yaml.Node) {
-		switch key {
-		case "name":
-			c.Name = p.parseString(v, at+".name")
-		case "from":
-			from = v
-		case "to":
-			to = v
-		case "expect":
-			expect = v
-		case "by":
-			c.Expect.DecidedBy = p.parseString(v, at+".by")
-			if _, _, ok := parseExpectedPolicy(c.Expect.DecidedBy); !ok {
-				p.fail(v, at+".by", "invalid value %q: expected namespace/name, namespace/name[rule] or none", c.Expect.DecidedBy)
+	ok := p.forEachKnownMember(n, at, append([]string{"name", "from", "to", "expect", "by"}, requestFields...),
+		func(key string, v *yaml.Node) {
+			switch key {
+			case "name":
+				c.Name = p.parseString(v, at+".name")
+			case "from":
+				from = v
+			case "to":
+				to = v
+			case "expect":
+				expect = v
+			case "by":
+				c.Expect.DecidedBy = p.parseString(v, at+".by")
+				if _, _, ok := parseExpectedPolicy(c.Expect.DecidedBy); !ok {
+					p.fail(v, at+".by", "invalid value %q: expected namespace/name, namespace/name[rule] or none",
+						c.Expect.DecidedBy)
+				}
+			default:
+				p.parseField(key, v, at+"."+key, &own)
 			}
-		default:
-			p.parseField(key, v, at+"."+key, &own)
-		}
-	})
+		})
 	if !ok {
 		return nil
 	}
@@ -202,7 +204,8 @@ func (p *parser) parseCase(n *yaml.Node, at string) []Case {
 					one.Query.Path = "/"
 				}
 			}
-			if names := joinNonEmpty(caller.name, operation.name); names != "" && (len(clients) > 1 || len(operations) > 1) {
+			if names := joinNonEmpty(caller.name, operation.name); names != "" &&
+				(len(clients) > 1 || len(operations) > 1) {
 				one.Name += " (" + names + ")"
 			}
 			out = append(out, one)
@@ -216,7 +219,9 @@ func joinNonEmpty(parts ...string) string {
 }
 
 // verdicts reads expect, as a verdict for each client and operation. An object names the clients itself.
-func (p *parser) parseDecisionMatrix(n *yaml.Node, at string, clients *[]tableEntry, operations int, hasFrom bool) [][]Decision {
+func (p *parser) parseDecisionMatrix(
+	n *yaml.Node, at string, clients *[]tableEntry, operations int, hasFrom bool,
+) [][]Decision {
 	if n.Kind != yaml.MappingNode {
 		v, ok := p.parseDecision(n, at)
 		if !ok {
@@ -342,7 +347,8 @@ func (p *parser) parseOperation(n *yaml.Node, at string) tableEntry {
 	case len(words) == 1 && strings.HasPrefix(words[0], "/"):
 		f.add(func(c *Case) { c.Query.Path = words[0] })
 	default:
-		p.fail(n, at, "invalid operation %q: expected a method and path such as GET /cart, the word TCP, or an object", n.Value)
+		p.fail(n, at,
+			"invalid operation %q: expected a method and path such as GET /cart, the word TCP, or an object", n.Value)
 	}
 	return tableEntry{n.Value, f}
 }
@@ -375,7 +381,8 @@ func (f *fieldSetters) describe() string {
 	for _, h := range q.Headers {
 		add(h.Name + ": " + h.Value)
 	}
-	if rest := (query.Query{Claims: q.Claims, SourceIP: q.SourceIP, RemoteIP: q.RemoteIP, Port: q.Port, TCP: q.TCP}); len(rest.Args()) > 0 {
+	if rest := (query.Query{Claims: q.Claims, SourceIP: q.SourceIP, RemoteIP: q.RemoteIP, Port: q.Port,
+		TCP: q.TCP}); len(rest.Args()) > 0 {
 		add(rest.ShellArgs())
 	}
 	return strings.Join(words, " ")

@@ -79,9 +79,12 @@ func (r *runner) runCase(c Case) (Outcome, error) {
 		}
 		return o, nil
 	}
-	o.Got = map[proxypath.Decision]Decision{proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.Delegate: Delegated}[decision]
+	o.Got = map[proxypath.Decision]Decision{
+		proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.Delegate: Delegated,
+	}[decision]
 	if proxyResult == nil {
-		o.DecidedBy, o.Passed = "none: no policy applies", o.Got == c.Expect.Decision && (c.Expect.DecidedBy == "" || c.Expect.DecidedBy == "none")
+		o.DecidedBy, o.Passed = "none: no policy applies",
+			o.Got == c.Expect.Decision && (c.Expect.DecidedBy == "" || c.Expect.DecidedBy == "none")
 		return o, nil
 	}
 	if proxyResult.RejectReason != "" {
@@ -112,7 +115,8 @@ func (r *runner) recordCoverage(a *proxypath.Result) error {
 			probes, known := r.probes[s.Rules]
 			if !known {
 				var err error
-				if probes, err = r.coverage.probesFor(r.Set.PolicyIndexesFor(&s.Target.Target), s.Target.Target); err != nil {
+				if probes, err = r.coverage.probesFor(r.Set.PolicyIndexesFor(&s.Target.Target),
+					s.Target.Target); err != nil {
 					return err
 				}
 				r.probes[s.Rules] = probes
@@ -172,10 +176,13 @@ func (r *runner) explainFailure(x authz.ChainExplanation, want Expectation) []st
 				continue
 			}
 			for i, p := range e.Policies {
-				expected := want.DecidedBy != "" && p.Source.Namespace+"/"+p.Source.Name == policy && (rule < 0 || rule == p.Source.Rule)
+				expected := want.DecidedBy != "" && p.Source.Namespace+"/"+p.Source.Name == policy &&
+					(rule < 0 || rule == p.Source.Rule)
 				// Without a name, the nearest ALLOW rule is what was most likely meant to match.
-				nearest := want.DecidedBy == "" && want.Decision == Allowed && e.Decision.Action == authz.Allow && i == e.Nearest
-				decided := p.Matched && s.Reached && p.Policy == e.Decision.Policy && want.Decision != Allowed == (p.Action == authz.Allow)
+				nearest := want.DecidedBy == "" && want.Decision == Allowed &&
+					e.Decision.Action == authz.Allow && i == e.Nearest
+				decided := p.Matched && s.Reached && p.Policy == e.Decision.Policy &&
+					want.Decision != Allowed == (p.Action == authz.Allow)
 				if p.Matched && (decided || s.Reached && p.Action == authz.Deny) {
 					out = append(out, fmt.Sprintf("%s matches: %s", ruleName(p), r.describeMatch(p.Reasons)))
 				} else if !p.Matched && (expected || nearest) {
@@ -184,7 +191,8 @@ func (r *runner) explainFailure(x authz.ChainExplanation, want Expectation) []st
 			}
 		}
 	}
-	if len(out) == 0 && want.DecidedBy != "" && want.DecidedBy != "none" && !slices.ContainsFunc(x.Stages, func(s authz.StageExplanation) bool { return stageHasPolicy(s, policy) }) {
+	if len(out) == 0 && want.DecidedBy != "" && want.DecidedBy != "none" &&
+		!slices.ContainsFunc(x.Stages, func(s authz.StageExplanation) bool { return stageHasPolicy(s, policy) }) {
 		out = append(out, want.DecidedBy+" does not apply to this target")
 	}
 	return out
@@ -192,7 +200,9 @@ func (r *runner) explainFailure(x authz.ChainExplanation, want Expectation) []st
 
 func stageHasPolicy(s authz.StageExplanation, policy string) bool {
 	for _, e := range []*authz.Explanation{s.Enforced, s.Shadow} {
-		if e != nil && slices.ContainsFunc(e.Policies, func(p authz.PolicyExplanation) bool { return p.Source.Namespace+"/"+p.Source.Name == policy }) {
+		if e != nil && slices.ContainsFunc(e.Policies, func(p authz.PolicyExplanation) bool {
+			return p.Source.Namespace+"/"+p.Source.Name == policy
+		}) {
 			return true
 		}
 	}

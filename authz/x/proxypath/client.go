@@ -29,7 +29,8 @@ func (c clientProfile) pathKey() string {
 	if c == (clientProfile{}) {
 		return ""
 	}
-	return fmt.Sprint(c.bypassReason != "", c.outsideMesh, c.hasSidecar, c.isGateway, c.gatewayName, " ", c.excludedPorts)
+	return fmt.Sprint(c.bypassReason != "", c.outsideMesh, c.hasSidecar, c.isGateway, c.gatewayName, " ",
+		c.excludedPorts)
 }
 
 // clientOf knows a client by the pods and gateways of the input that have its identity, and the classic gateways also by their names.
@@ -42,8 +43,9 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 	ofGateway := func(name string) clientProfile {
 		c := clientProfile{isGateway: true}
 		if !set.IngressUsesWaypoint(called) {
-			c.bypassReason = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label the Service "+
-				"with istio.io/ingress-use-waypoint: true", identity, name)
+			c.bypassReason = fmt.Sprintf(
+				"%s belongs to %s, which bypasses waypoints; to change that, label the Service "+
+					"with istio.io/ingress-use-waypoint: true", identity, name)
 		}
 		return c
 	}
@@ -75,10 +77,14 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 	}
 	switch modes[0] {
 	case istio.HasSidecar:
-		return clientProfile{hasSidecar: true, excludedPorts: excluded, bypassReason: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity)}
+		return clientProfile{
+			hasSidecar: true, excludedPorts: excluded,
+			bypassReason: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity),
+		}
 	case istio.NotInMesh:
-		return clientProfile{outsideMesh: true, bypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
-			"have no identity and bypass waypoints", identity)}
+		return clientProfile{outsideMesh: true,
+			bypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
+				"have no identity and bypass waypoints", identity)}
 	}
 	return clientProfile{}
 }

@@ -34,17 +34,23 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 				if w.Mode == istio.ModeUnknown || w.Gateway {
 					continue
 				}
-				plan, err := Find(set, Options{TargetOptions: manifest.TargetOptions{For: "Workload/" + w.Namespace + "/" + w.Name}, SkipNameCheck: true})
+				plan, err := Find(set, Options{
+					TargetOptions: manifest.TargetOptions{For: "Workload/" + w.Namespace + "/" + w.Name},
+					SkipNameCheck: true,
+				})
 				if err != nil {
 					t.Fatal(err)
 				}
 				own := istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}
 				decides := slices.ContainsFunc(plan.Paths, func(path Path) bool {
-					return slices.ContainsFunc(path.Proxies, func(x Proxy) bool { return x.Object == own && x.Target.IsTargetedBy(p.Namespace, p.Spec) })
+					return slices.ContainsFunc(path.Proxies, func(x Proxy) bool {
+						return x.Object == own && x.Target.IsTargetedBy(p.Namespace, p.Spec)
+					})
 				})
 				enforces := slices.ContainsFunc(by, func(e istio.EnforcedBy) bool { return e.Name == own })
 				if decides != enforces {
-					t.Fatalf("seed %d: policy %s/%s at %v: on the way %v, enforced there %v\n%s", seed, p.Namespace, p.Name, own, decides, enforces, text)
+					t.Fatalf("seed %d: policy %s/%s at %v: on the way %v, enforced there %v\n%s", seed, p.Namespace,
+						p.Name, own, decides, enforces, text)
 				}
 				if decides {
 					counts[istio.ByZtunnel]++
@@ -55,7 +61,9 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 				if s.WaypointUnknown {
 					continue
 				}
-				plan, err := Find(set, Options{TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(s.Object)}, SkipNameCheck: true})
+				plan, err := Find(set, Options{
+					TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(s.Object)}, SkipNameCheck: true,
+				})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -76,7 +84,8 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 					return e.Enforcer == istio.ByWaypoint && (e.Guards == s.Object || led && e.Guards == *s.Waypoint)
 				})
 				if decides != enforces {
-					t.Fatalf("seed %d: policy %s/%s for %v: on the way %v, enforced for it %v: %v\n%s", seed, p.Namespace, p.Name, s.Object, decides, enforces, by, text)
+					t.Fatalf("seed %d: policy %s/%s for %v: on the way %v, enforced for it %v: %v\n%s", seed,
+						p.Namespace, p.Name, s.Object, decides, enforces, by, text)
 				}
 				if decides {
 					counts[istio.ByWaypoint]++

@@ -52,7 +52,8 @@ func Find(set *manifest.Set, o Options) (*Plan, error) {
 		f.addNote("using port %d, the only port of %s", f.plan.Port, manifest.ObjectName(f.plan.Destination))
 	}
 	if asTCP {
-		f.addNote("port %d of %s is not declared as HTTP, so a %s cannot see the method, path, host or headers", f.plan.Port, manifest.ObjectName(f.plan.Destination), f.plan.firstProxyKind())
+		f.addNote("port %d of %s is not declared as HTTP, so a %s cannot see the method, path, host or headers",
+			f.plan.Port, manifest.ObjectName(f.plan.Destination), f.plan.firstProxyKind())
 	}
 	return f.plan, nil
 }
@@ -73,7 +74,11 @@ func (f *pathFinder) addNote(format string, args ...any) {
 
 // target is for the rules of a proxy of this mesh.
 func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
-	t := manifest.Target{Object: o, Target: istio.Target{Version: f.Version, RootNamespace: f.set.RootNamespace(), TCP: f.TCP, TrustDomains: f.TrustDomains}}
+	t := manifest.Target{
+		Object: o, Target: istio.Target{
+			Version: f.Version, RootNamespace: f.set.RootNamespace(), TCP: f.TCP, TrustDomains: f.TrustDomains,
+		},
+	}
 	if len(t.TrustDomains) == 0 {
 		t.TrustDomains = f.set.TrustDomains()
 	}
@@ -119,7 +124,10 @@ func (f *pathFinder) gatewayTarget(o istio.Object, selects bool) manifest.Target
 	t := f.newTarget(o)
 	t.Gateway = istio.Object{Namespace: o.Namespace, Name: o.Name}
 	if selects {
-		t.Workload = &istio.Workload{Namespace: o.Namespace, Name: o.Name, Labels: f.set.GatewayLabels(o.Namespace, o.Name), Mode: istio.HasSidecar}
+		t.Workload = &istio.Workload{
+			Namespace: o.Namespace, Name: o.Name, Labels: f.set.GatewayLabels(o.Namespace, o.Name),
+			Mode: istio.HasSidecar,
+		}
 		for _, w := range f.set.Workloads(o.Namespace) {
 			if w.Labels[manifest.GatewayNameLabel] == o.Name {
 				t.Workload.Labels = w.Labels
@@ -137,7 +145,8 @@ func (f *pathFinder) findServicePaths() error {
 			cases[0].Waypoint, _ = f.set.NamespaceWaypoint(s.Namespace)
 		}
 		if s.Waypoint != nil || f.set.IsReferenced(s.Object) {
-			f.addNote("%s is headless, so clients connect directly to pod IPs: policies that target the Service do not "+
+			f.addNote("%s is headless, so clients connect directly to pod IPs: policies that target the "+
+				"Service do not "+
 				"apply, and only a waypoint for workloads handles the traffic", manifest.ObjectName(s.Object))
 		}
 		f.addPodPaths(f.workloadWaypoint(&cases[0].Workload), cases)
@@ -162,11 +171,13 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	o := f.plan.Destination
 	svc := f.set.Service(o)
 	forAll := f.hasGatewayClassPolicy()
-	named := f.set.IsReferenced(o) || f.set.HasAuthentication(&manifest.Target{Object: o, Target: istio.Target{RootNamespace: f.set.RootNamespace()}})
+	named := f.set.IsReferenced(o) ||
+		f.set.HasAuthentication(&manifest.Target{Object: o, Target: istio.Target{RootNamespace: f.set.RootNamespace()}})
 	if svc != nil && f.Waypoint == "" {
 		if reason := f.noWaypointReason(svc); reason != "" {
 			if named {
-				f.addNote("%s %s, so policies that target it are not enforced; check the istio.io/use-waypoint label on "+
+				f.addNote("%s %s, so policies that target it are not enforced; check the "+
+					"istio.io/use-waypoint label on "+
 					"it or its Namespace", manifest.ObjectName(o), reason)
 			} else if svc.Waypoint != nil {
 				f.addNote("%s %s, so its traffic goes directly to the pods", manifest.ObjectName(o), reason)
@@ -187,19 +198,28 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	t.TCP = f.TCP
 	switch {
 	case t.Gateway.Name == "" && !named: // whichever waypoint it is, the policies for all of them hold there
-		f.addNote("assuming that %s uses a waypoint, because a policy targets all waypoints and the input does not show "+
+		f.addNote("assuming that %s uses a waypoint, because a policy targets all waypoints and the input "+
+			"does not show "+
 			"whether it has one", manifest.ObjectName(o))
 	case t.Gateway.Name == "":
-		f.assumedWaypointNote = fmt.Sprintf("assuming that %s uses waypoint %s/waypoint, because a policy targets it; override "+
-			"with --waypoint", manifest.ObjectName(o), o.Namespace)
+		f.assumedWaypointNote = fmt.Sprintf(
+			"assuming that %s uses waypoint %s/waypoint, because a policy targets it; override "+
+				"with --waypoint", manifest.ObjectName(o), o.Namespace)
 	}
-	at := istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: cmp.Or(t.Gateway.Namespace, o.Namespace), Name: cmp.Or(t.Gateway.Name, "waypoint")}
-	return &Proxy{Enforcer: istio.ByWaypoint, Object: at, Target: t, Port: f.plan.Port, Routes: f.rewritingRoutes(false)}, nil
+	at := istio.Object{
+		Group: gatewayGroup, Kind: "Gateway", Namespace: cmp.Or(t.Gateway.Namespace, o.Namespace),
+		Name: cmp.Or(t.Gateway.Name, "waypoint"),
+	}
+	return &Proxy{
+		Enforcer: istio.ByWaypoint, Object: at, Target: t, Port: f.plan.Port, Routes: f.rewritingRoutes(false),
+	}, nil
 }
 
 // forAllWaypoints tells whether a policy names the class of waypoints.
 func (f *pathFinder) hasGatewayClassPolicy() bool {
-	return f.set.IsReferenced(istio.Object{Group: gatewayGroup, Kind: "GatewayClass", Namespace: f.set.RootNamespace(), Name: istio.WaypointClass})
+	return f.set.IsReferenced(istio.Object{
+		Group: gatewayGroup, Kind: "GatewayClass", Namespace: f.set.RootNamespace(), Name: istio.WaypointClass,
+	})
 }
 
 const gatewayGroup = "gateway.networking.k8s.io"
@@ -231,7 +251,8 @@ func (f *pathFinder) rewritingRoutes(behindWaypoint bool) [][]*manifest.Route {
 		switch {
 		case len(r.Gateways) == 0 && (behindWaypoint || f.client.hasSidecar):
 			ofMesh = append(ofMesh, r)
-		case len(r.Gateways) > 0 && f.client.isGateway && (f.client.gatewayName == "" || slices.Contains(r.Gateways, f.client.gatewayName)):
+		case len(r.Gateways) > 0 && f.client.isGateway &&
+			(f.client.gatewayName == "" || slices.Contains(r.Gateways, f.client.gatewayName)):
 			ofGateway = append(ofGateway, r)
 		}
 	}

@@ -57,7 +57,8 @@ func LostEnforcement(before, after *manifest.Set) ([]EnforcementLoss, error) {
 		p := &before.Policies[i]
 		o := istio.Object{Kind: "AuthorizationPolicy", Namespace: p.Namespace, Name: p.Name}
 		next := after.Policy(p.Namespace, p.Name)
-		if !reported[o] && next != nil && len(enforcedThen(&p.Policy).By) > 0 && len(enforcedNow(&next.Policy).By) == 0 {
+		if !reported[o] && next != nil && len(enforcedThen(&p.Policy).By) > 0 &&
+			len(enforcedNow(&next.Policy).By) == 0 {
 			out = append(out, EnforcementLoss{Policy: o})
 		}
 	}
@@ -66,7 +67,9 @@ func LostEnforcement(before, after *manifest.Set) ([]EnforcementLoss, error) {
 
 // enforcedFor lists the policies that some proxy on the way to a Service enforces.
 func enforcedPolicies(set *manifest.Set, o istio.Object) (out []istio.Object, err error) {
-	plan, err := Find(set, Options{TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(o)}, SkipNameCheck: true})
+	plan, err := Find(set, Options{
+		TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(o)}, SkipNameCheck: true,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("cannot determine which proxies enforce policies for %s: %w", o, err)
 	}

@@ -63,14 +63,17 @@ func TestLostEnforcement(t *testing.T) {
 		documents := slices.DeleteFunc(strings.Split(text, "---\n"), func(d string) bool {
 			return slices.ContainsFunc(without, func(w string) bool { return strings.Contains(d, w) })
 		})
-		set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(strings.Join(documents, "---\n"))}}, manifest.Options{})
+		set, err := manifest.Read([]manifest.Source{
+			{Name: "mesh.yaml", Data: []byte(strings.Join(documents, "---\n"))},
+		}, manifest.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		set.Mesh.Partial = false
 		return set
 	}
-	const ofService = "AuthorizationPolicy shop/service for Service shop/cart, RequestAuthentication shop/tokens for Service shop/cart"
+	const ofService = "AuthorizationPolicy shop/service for Service shop/cart, RequestAuthentication shop/tokens " +
+		"for Service shop/cart"
 	const all = "AuthorizationPolicy shop/gateway for Service shop/cart, " + ofService
 	start := read("waypoint", "waypoint", "service")
 	for name, c := range map[string]struct {
@@ -80,10 +83,15 @@ func TestLostEnforcement(t *testing.T) {
 		"nothing changes":                      {start, start, ""},
 		"the Service opts out":                 {start, read("waypoint", "none", "service"), all},
 		"it names a Gateway that is not there": {start, read("waypoint", "gone", "service"), all},
-		"it goes to its own":                   {start, read("waypoint", "own", "service"), "AuthorizationPolicy shop/gateway for Service shop/cart"},
-		"its own takes no services":            {start, read("waypoint", "own", "workload"), all},
-		"its Gateway is taken away":            {start, read("waypoint", "waypoint", "service", "name: waypoint, namespace: shop}\nspec: {gatewayClassName"), all},
-		"nobody enforced them before":          {read("none", "none", "service"), read("none", "none", "service"), ""},
+		"it goes to its own": {
+			start, read("waypoint", "own", "service"), "AuthorizationPolicy shop/gateway for Service shop/cart",
+		},
+		"its own takes no services": {start, read("waypoint", "own", "workload"), all},
+		"its Gateway is taken away": {
+			start, read("waypoint", "waypoint", "service", "name: waypoint, namespace: shop}\nspec: {gatewayClassName"),
+			all,
+		},
+		"nobody enforced them before": {read("none", "none", "service"), read("none", "none", "service"), ""},
 	} {
 		lost, err := LostEnforcement(c.before, c.after)
 		var got []string

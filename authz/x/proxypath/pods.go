@@ -28,7 +28,14 @@ func (f *pathFinder) findWorkloadPaths() {
 	}
 	if cases == nil {
 		waypoint, _ := f.set.NamespaceWaypoint(o.Namespace)
-		cases = []podCandidate{{Workload: istio.Workload{Namespace: o.Namespace, Labels: parseLabels(o.Name), Mode: f.set.NamespaceMode(o.Namespace), Waypoint: waypoint}, object: o}}
+		cases = []podCandidate{
+			{
+				Workload: istio.Workload{
+					Namespace: o.Namespace, Labels: parseLabels(o.Name), Mode: f.set.NamespaceMode(o.Namespace),
+					Waypoint: waypoint,
+				}, object: o,
+			},
+		}
 	}
 	f.addPodPaths(f.workloadWaypoint(&cases[0].Workload), cases)
 }
@@ -40,7 +47,8 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 		return nil
 	}
 	switch g := f.set.Gateway(at.Namespace, at.Name); {
-	case g == nil && w.Labels["istio.io/use-waypoint"] != "" && (f.set.Mesh.Partial || !f.set.HasNamespace(at.Namespace)):
+	case g == nil && w.Labels["istio.io/use-waypoint"] != "" &&
+		(f.set.Mesh.Partial || !f.set.HasNamespace(at.Namespace)):
 		f.addNote("assuming that waypoint %s/%s handles workload traffic, because the pods' label names that waypoint "+
 			"and its Gateway is not in the input", at.Namespace, at.Name)
 	case g == nil || !g.IsWaypoint() || !g.Takes("workload"):
@@ -48,7 +56,9 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	}
 	t := f.newTarget(f.plan.Destination)
 	t.Gateway = istio.Object{Namespace: at.Namespace, Name: at.Name}
-	return []Proxy{{Enforcer: istio.ByWaypoint, Object: *at, Target: t, Port: f.plan.Port, Routes: f.rewritingRoutes(false)}}
+	return []Proxy{
+		{Enforcer: istio.ByWaypoint, Object: *at, Target: t, Port: f.plan.Port, Routes: f.rewritingRoutes(false)},
+	}
 }
 
 // labelsOf reads a=b,c=d.
@@ -89,12 +99,17 @@ func (f *pathFinder) servicePods() []podCandidate {
 	}
 	var out []podCandidate
 	for _, w := range f.set.WorkloadsWithLabels(o.Namespace, svc.Selector) {
-		out = append(out, podCandidate{Workload: *w, object: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}})
+		out = append(out, podCandidate{
+			Workload: *w, object: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
+		})
 	}
 	if len(out) > 0 {
 		return out
 	}
-	return f.withLabelVariants(podCandidate{Workload: istio.Workload{Namespace: o.Namespace, Labels: svc.Selector, Mode: f.set.NamespaceMode(o.Namespace)}, object: o}, func(map[string]string) bool { return true })
+	return f.withLabelVariants(podCandidate{
+		Workload: istio.Workload{Namespace: o.Namespace, Labels: svc.Selector, Mode: f.set.NamespaceMode(o.Namespace)},
+		object:   o,
+	}, func(map[string]string) bool { return true })
 }
 
 // podsByName guesses at the pods of a Service that the input does not have: a workload of its name, or pods with a label that has its name.
@@ -102,11 +117,16 @@ func (f *pathFinder) guessPodsByName() []podCandidate {
 	o := f.plan.Destination
 	for _, w := range f.set.Workloads(o.Namespace) {
 		if w.Name == o.Name {
-			f.addNote("assuming that %s selects Workload %s/%s, because the Service is not in the input", manifest.ObjectName(o), w.Namespace, w.Name)
-			return []podCandidate{{Workload: *w, object: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}}}
+			f.addNote("assuming that %s selects Workload %s/%s, because the Service is not in the input",
+				manifest.ObjectName(o), w.Namespace, w.Name)
+			return []podCandidate{
+				{Workload: *w, object: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}},
+			}
 		}
 	}
-	one := podCandidate{Workload: istio.Workload{Namespace: o.Namespace, Mode: f.set.NamespaceMode(o.Namespace)}, object: o}
+	one := podCandidate{
+		Workload: istio.Workload{Namespace: o.Namespace, Mode: f.set.NamespaceMode(o.Namespace)}, object: o,
+	}
 	return f.withLabelVariants(one, func(labels map[string]string) bool {
 		return slices.Contains(slices.Collect(maps.Values(labels)), o.Name)
 	})
@@ -174,14 +194,18 @@ func (f *pathFinder) addPodPaths(before []Proxy, cases []podCandidate) {
 				w := Path{Condition: c.condition, Proxies: slices.Clone(before)}
 				key, decides := "nobody", !t.bypass && (enforced != "" || t.rejection != "")
 				if decides {
-					w.Proxies, key = append(w.Proxies, p), fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejection)
+					w.Proxies, key = append(w.Proxies, p),
+						fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejection)
 					if f.assumedWaypointNote != "" {
 						f.addNote("%s", f.assumedWaypointNote)
 						f.assumedWaypointNote = ""
 					}
 				}
-				if c.Mode == istio.ModeUnknown && len(before) == 0 && decides && f.DefaultPodMode != mode && p.Enforcer != istio.ByGateway {
-					w.Condition = joinConditions(c.condition, map[istio.Mode]string{istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode"}[mode])
+				if c.Mode == istio.ModeUnknown && len(before) == 0 && decides && f.DefaultPodMode != mode &&
+					p.Enforcer != istio.ByGateway {
+					w.Condition = joinConditions(c.condition, map[istio.Mode]string{
+						istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
+					}[mode])
 				}
 				if w.Condition == "" && len(cases) > 1 {
 					w.Condition = "the request goes to " + describePods(c.object)
@@ -193,7 +217,9 @@ func (f *pathFinder) addPodPaths(before []Proxy, cases []podCandidate) {
 			}
 		}
 	}
-	f.plan.VariesByPod = !uncertain && !slices.ContainsFunc(cases, func(c podCandidate) bool { return c.condition != "" || len(f.possibleModes(&c, len(before) > 0)) > 1 })
+	f.plan.VariesByPod = !uncertain && !slices.ContainsFunc(cases, func(c podCandidate) bool {
+		return c.condition != "" || len(f.possibleModes(&c, len(before) > 0)) > 1
+	})
 	if len(groups) == 0 {
 		groups = []group{{path: Path{Proxies: before}}}
 	}
@@ -243,7 +269,10 @@ func (f *pathFinder) podProxy(c *podCandidate, mode istio.Mode, before []Proxy) 
 	}
 	w := c.Workload
 	w.Mode = mode
-	p = Proxy{Enforcer: istio.ByZtunnel, Object: c.object, Target: f.newTarget(f.plan.Destination), NoIdentity: f.client.outsideMesh}
+	p = Proxy{
+		Enforcer: istio.ByZtunnel, Object: c.object, Target: f.newTarget(f.plan.Destination),
+		NoIdentity: f.client.outsideMesh,
+	}
 	p.Routes = f.rewritingRoutes(len(before) > 0)
 	if mode == istio.HasSidecar {
 		p.Enforcer = istio.BySidecar

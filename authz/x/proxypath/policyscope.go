@@ -22,7 +22,9 @@ func MinimalTargets(set *manifest.Set, namespace string, spec manifest.Attachmen
 	for _, o := range refs {
 		switch o.Kind {
 		case "GatewayClass":
-			out = append(out, f.gatewayTarget(istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: placeholderName, Name: placeholderName}, false))
+			out = append(out, f.gatewayTarget(istio.Object{
+				Group: gatewayGroup, Kind: "Gateway", Namespace: placeholderName, Name: placeholderName,
+			}, false))
 		case "Gateway":
 			g := set.Gateway(o.Namespace, o.Name)
 			waypoint := g != nil && g.IsWaypoint()
@@ -59,17 +61,22 @@ func (f *pathFinder) minimalSelectorTargets(namespace string, spec manifest.Atta
 }
 
 // Meet tells whether a policy and a RequestAuthentication, or two of either, may hold for one request. What the input does not tell may be so.
-func MayOverlap(set *manifest.Set, namespace string, spec manifest.AttachmentSpec, otherNamespace string, other manifest.AttachmentSpec) bool {
+func MayOverlap(
+	set *manifest.Set, namespace string, spec manifest.AttachmentSpec, otherNamespace string,
+	other manifest.AttachmentSpec,
+) bool {
 	names := func(by []manifest.Target, namespace string, spec manifest.AttachmentSpec) bool {
 		return slices.ContainsFunc(by, func(t manifest.Target) bool {
 			return t.IsTargetedBy(namespace, spec) || mayUseGateway(set, &t, manifest.TargetRefsIn(namespace, spec))
 		})
 	}
-	if names(MinimalTargets(set, namespace, spec), otherNamespace, other) || names(MinimalTargets(set, otherNamespace, other), namespace, spec) {
+	if names(MinimalTargets(set, namespace, spec), otherNamespace, other) ||
+		names(MinimalTargets(set, otherNamespace, other), namespace, spec) {
 		return true
 	}
 	root := set.RootNamespace()
-	return len(manifest.TargetRefsIn(namespace, spec))+len(manifest.TargetRefsIn(otherNamespace, other)) == 0 && (namespace == otherNamespace || namespace == root || otherNamespace == root) &&
+	return len(manifest.TargetRefsIn(namespace, spec))+len(manifest.TargetRefsIn(otherNamespace, other)) == 0 &&
+		(namespace == otherNamespace || namespace == root || otherNamespace == root) &&
 		!labelsConflict(spec.GetSelector().GetMatchLabels(), other.GetSelector().GetMatchLabels())
 }
 
@@ -79,5 +86,6 @@ func mayUseGateway(set *manifest.Set, t *manifest.Target, refs []istio.Object) b
 		return false
 	}
 	s := set.Service(t.Object)
-	return (s == nil || s.WaypointUnknown) && slices.ContainsFunc(refs, func(o istio.Object) bool { return o.Kind == "Gateway" })
+	return (s == nil || s.WaypointUnknown) &&
+		slices.ContainsFunc(refs, func(o istio.Object) bool { return o.Kind == "Gateway" })
 }

@@ -12,7 +12,9 @@ import (
 )
 
 // workloadKinds may be named where there is no Service, or where pods are called by their own address.
-var workloadKinds = []string{"workload", "pod", "deployment", "replicaset", "statefulset", "daemonset", "job", "cronjob"}
+var workloadKinds = []string{
+	"workload", "pod", "deployment", "replicaset", "statefulset", "daemonset", "job", "cronjob",
+}
 
 // chosen finds what is called.
 func (f *pathFinder) resolveTarget() (istio.Object, error) {
@@ -58,7 +60,8 @@ func (f *pathFinder) resolveTarget() (istio.Object, error) {
 		return o, fmt.Errorf("%s is not in the input, which has no workloads in namespace %s; you can also select "+
 			"pods by label, as in --for Pod/%s/app=%s", f.For, namespace, namespace, name)
 	}
-	return o, fmt.Errorf("%s is not in the input; did you mean %s?", f.For, manifest.ClosestName(kind+"/"+namespace+"/"+name, names))
+	return o, fmt.Errorf("%s is not in the input; did you mean %s?", f.For,
+		manifest.ClosestName(kind+"/"+namespace+"/"+name, names))
 }
 
 func firstNonEmpty(a, b string) string {
@@ -89,7 +92,8 @@ func (f *pathFinder) checkTargetName(o istio.Object) error {
 	var names, same []string
 	for _, other := range all {
 		if other.Namespace == o.Namespace && other.Name == o.Name {
-			return fmt.Errorf("%s is not in the input; did you mean %s?", manifest.ObjectName(o), manifest.ObjectName(other))
+			return fmt.Errorf("%s is not in the input; did you mean %s?", manifest.ObjectName(o),
+				manifest.ObjectName(other))
 		}
 		if other.Kind == o.Kind {
 			names = append(names, manifest.ObjectName(other))
@@ -111,7 +115,8 @@ func (f *pathFinder) checkTargetName(o istio.Object) error {
 	} else {
 		near = manifest.ClosestName(manifest.ObjectName(o), names)
 	}
-	return fmt.Errorf("%s is not in the input, and no policy targets it; did you mean %s?", manifest.ObjectName(o), near)
+	return fmt.Errorf("%s is not in the input, and no policy targets it; did you mean %s?",
+		manifest.ObjectName(o), near)
 }
 
 // usesWaypoint reports whether a label in the input selects the Gateway as a
@@ -199,7 +204,9 @@ func (f *pathFinder) gatewayClassTargets() []istio.Object {
 			out = append(out, istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: g.Namespace, Name: g.Name})
 		}
 	}
-	return append(out, istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: f.set.RootNamespace(), Name: placeholderName})
+	return append(out, istio.Object{
+		Group: gatewayGroup, Kind: "Gateway", Namespace: f.set.RootNamespace(), Name: placeholderName,
+	})
 }
 
 // selected finds the Services whose pods policies select. Without any, or with all, also the workloads without a Service, and pods of which only the
@@ -237,7 +244,9 @@ func (f *pathFinder) selectorTargets(all bool) []selectedTarget {
 			served[w], found = true, true
 		}
 		if !found {
-			add(s.Object, istio.Workload{Namespace: s.Namespace, Labels: s.Selector, Mode: f.set.NamespaceMode(s.Namespace)})
+			add(s.Object, istio.Workload{
+				Namespace: s.Namespace, Labels: s.Selector, Mode: f.set.NamespaceMode(s.Namespace),
+			})
 		}
 	}
 	if len(out) == 0 || all {
@@ -259,7 +268,8 @@ func (f *pathFinder) selectorTargets(all bool) []selectedTarget {
 
 // selects tells whether the input has pods with some labels, or a Service that may have them.
 func (f *pathFinder) hasPodsWithLabels(namespace string, labels map[string]string) bool {
-	return len(f.set.WorkloadsWithLabels(namespace, labels)) > 0 || len(labels) > 0 && f.set.SelectsGateway(namespace, labels) || f.set.HasServiceSelecting(namespace, labels)
+	return len(f.set.WorkloadsWithLabels(namespace, labels)) > 0 ||
+		len(labels) > 0 && f.set.SelectsGateway(namespace, labels) || f.set.HasServiceSelecting(namespace, labels)
 }
 
 // bySelector adds the pods that policies select, or all of their namespace.

@@ -43,7 +43,8 @@ func (f *pathFinder) transports(p *Proxy) []transport {
 	var all []transport
 	if annotation := f.set.SidecarBypassAnnotation(w, p.Port); sidecar && annotation != "" && p.WaypointIdentity == "" {
 		if p.Port != 0 {
-			f.addNoteOnce("port %d bypasses %s because of the annotation %s, so no policy is enforced there", p.Port, p, annotation)
+			f.addNoteOnce("port %d bypasses %s because of the annotation %s, so no policy is enforced there",
+				p.Port, p, annotation)
 			return []transport{{bypass: true}}
 		}
 		all = append(all, transport{condition: conditionPortBypassed + " (" + annotation + ")", bypass: true})
@@ -90,7 +91,8 @@ func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
 	// A sidecar uses mutual TLS for a pod IP only if a headless Service has it.
 	w, served := p.Target.Workload, false
 	for i := range f.set.Mesh.Services {
-		if s := &f.set.Mesh.Services[i]; s.Namespace == w.Namespace && len(s.Selector) > 0 && matchesSelector(w.Labels, s.Selector) {
+		if s := &f.set.Mesh.Services[i]; s.Namespace == w.Namespace && len(s.Selector) > 0 &&
+			matchesSelector(w.Labels, s.Selector) {
 			if s.Headless {
 				return false
 			}
@@ -99,8 +101,9 @@ func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
 	}
 	// Without a Service in the input, the workload usually stands in for one.
 	if served && f.client.hasSidecar {
-		f.addNoteOnce("the client's sidecar sends plaintext to a pod IP, so the connection has no identity; use --for " +
-			"with the Service to evaluate calls to the Service")
+		f.addNoteOnce(
+			"the client's sidecar sends plaintext to a pod IP, so the connection has no identity; use --for " +
+				"with the Service to evaluate calls to the Service")
 		return true
 	}
 	if !f.SkipNameCheck && len(f.set.PoliciesFor(&p.Target.Target)) > 0 {

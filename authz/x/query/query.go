@@ -56,7 +56,8 @@ const spiffePrefix = "spiffe://"
 var placeholderDestination = netip.MustParseAddr("192.0.2.1")
 
 // ErrPath says that a proxy refuses the path with 400 before it asks any policy.
-var ErrInvalidPath = errors.New("the path contains a NUL byte, so the request is rejected with 400 before policies are evaluated")
+var ErrInvalidPath = errors.New(
+	"the path contains a NUL byte, so the request is rejected with 400 before policies are evaluated")
 
 // Identity returns Source with spiffe:// before it, "" when there is none.
 func (q *Query) Identity() string {
@@ -69,7 +70,8 @@ func (q *Query) Identity() string {
 // Request is the query as a waypoint would see it, with its path normalised as the mesh says. It shares the query's memory.
 func (q *Query) Request(paths pathnorm.Options) (*authz.Request, error) {
 	r := &authz.Request{
-		HTTP: !q.TCP, SourceIP: q.SourceIP, DirectRemoteIP: q.SourceIP, RemoteIP: q.RemoteIP, ServerName: strings.ToLower(q.ServerName),
+		HTTP: !q.TCP, SourceIP: q.SourceIP, DirectRemoteIP: q.SourceIP, RemoteIP: q.RemoteIP,
+		ServerName: strings.ToLower(q.ServerName),
 	}
 	if r.RemoteIP.IsValid() {
 		r.AlsoRemoteIP = q.SourceIP

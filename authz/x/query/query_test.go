@@ -12,7 +12,8 @@ import (
 )
 
 var queryWithAllFields = query.Query{
-	Source: "cluster.local/ns/shop/sa/web", Method: "GET", Host: "cart:80", Path: "/a/../cart?x=it's", Scheme: "http", Port: 80,
+	Source: "cluster.local/ns/shop/sa/web", Method: "GET", Host: "cart:80", Path: "/a/../cart?x=it's",
+	Scheme: "http", Port: 80,
 	Headers: []query.Header{{Name: "X-A", Value: "1"}, {Name: "x-a", Value: "2"}}, Claims: map[string]any{"iss": "me"},
 	SourceIP: netip.MustParseAddr("10.0.0.1"), ServerName: "sni", Metadata: map[string]map[string]any{"f": {"k": "v"}},
 	DestinationIP: netip.MustParseAddr("10.96.0.1"), RemoteIP: netip.MustParseAddr("1.2.3.4"),
@@ -25,7 +26,8 @@ func TestRequestHasAllAttributes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.Path != "/cart?x=it's" || r.Method != "GET" || r.Authority != "cart:80" || r.Scheme != "http" || r.ServerName != "sni" {
+	if r.Path != "/cart?x=it's" || r.Method != "GET" || r.Authority != "cart:80" || r.Scheme != "http" ||
+		r.ServerName != "sni" {
 		t.Errorf("%+v", r)
 	}
 	if id, ok := r.FilterState.FilterState(authz.PeerPrincipal); !ok || id != "spiffe://cluster.local/ns/shop/sa/web" {
@@ -41,11 +43,13 @@ func TestRequestHasAllAttributes(t *testing.T) {
 	if got := jwt.GetFields()["payload"].GetStructValue().GetFields()["iss"].GetStringValue(); got != "me" {
 		t.Error(got)
 	}
-	if r.Destination != netip.MustParseAddrPort("10.96.0.1:80") || r.RemoteIP.String() != "1.2.3.4" || r.DirectRemoteIP.String() != "10.0.0.1" {
+	if r.Destination != netip.MustParseAddrPort("10.96.0.1:80") || r.RemoteIP.String() != "1.2.3.4" ||
+		r.DirectRemoteIP.String() != "10.0.0.1" {
 		t.Errorf("%v %v %v", r.Destination, r.RemoteIP, r.DirectRemoteIP)
 	}
 	q.TCP = true
-	if r, err = q.Request(pathnorm.Base); err != nil || r.HTTP || r.Metadata.Metadata(authz.DynamicMetadata, "envoy.filters.http.jwt_authn") != nil {
+	if r, err = q.Request(pathnorm.Base); err != nil || r.HTTP ||
+		r.Metadata.Metadata(authz.DynamicMetadata, "envoy.filters.http.jwt_authn") != nil {
 		t.Errorf("%+v %v", r, err)
 	}
 	if _, err := (&query.Query{Path: "/%00"}).Request(pathnorm.Base); err == nil {

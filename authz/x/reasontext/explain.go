@@ -23,7 +23,8 @@ func Explain(w authz.Why) string {
 	case p.Matched && p.Reasons != nil:
 		return fmt.Sprintf("%s policy %s matched: %s", action, explainedRuleName(p), describeMatch(p.Reasons))
 	case p.Matched && w.Spent == 0:
-		return fmt.Sprintf("%s policy %s matched (the rule is too large to explain in the log)", action, explainedRuleName(p))
+		return fmt.Sprintf("%s policy %s matched (the rule is too large to explain in the log)", action,
+			explainedRuleName(p))
 	case p.Matched:
 		return fmt.Sprintf("%s policy %s matches every request", action, explainedRuleName(p))
 	case w.Policies == 0:
@@ -37,11 +38,14 @@ func Explain(w authz.Why) string {
 	case neverMatches(p.Reasons):
 		return fmt.Sprintf("no %s policy matched: %s can never match", action, explainedRuleName(p))
 	case w.Policies == 1:
-		return fmt.Sprintf("no %s policy matched: closest rule is %s: %s", action, explainedRuleName(p), describeMismatch(p.Reasons))
+		return fmt.Sprintf("no %s policy matched: closest rule is %s: %s", action, explainedRuleName(p),
+			describeMismatch(p.Reasons))
 	case w.Looked < w.Policies:
-		return fmt.Sprintf("no %s policy matched (%s): closest of the first %d is %s: %s", action, formatRuleCount(w.Policies), w.Looked, explainedRuleName(p), describeMismatch(p.Reasons))
+		return fmt.Sprintf("no %s policy matched (%s): closest of the first %d is %s: %s", action,
+			formatRuleCount(w.Policies), w.Looked, explainedRuleName(p), describeMismatch(p.Reasons))
 	}
-	return fmt.Sprintf("no %s policy matched (%s): closest is %s: %s", action, formatRuleCount(w.Policies), explainedRuleName(p), describeMismatch(p.Reasons))
+	return fmt.Sprintf("no %s policy matched (%s): closest is %s: %s", action, formatRuleCount(w.Policies),
+		explainedRuleName(p), describeMismatch(p.Reasons))
 }
 
 // neverMatches reports whether the only reason is a negated "any" clause, which
@@ -99,7 +103,8 @@ func describeMismatch(reasons []authz.Reason) string {
 		r := &reasons[i]
 		if r.AnyOf != nil {
 			least := slices.MinFunc(r.AnyOf, func(a, b []authz.Reason) int { return len(a) - len(b) })
-			parts = append(parts, describeMismatch(least)+" (the rule's other from and to entries did not match either)")
+			parts = append(parts,
+				describeMismatch(least)+" (the rule's other from and to entries did not match either)")
 			continue
 		}
 		name, got, wanted := reasonParts(r)
@@ -133,7 +138,10 @@ func reasonParts(r *authz.Reason) (name, got, wanted string) {
 // secret tells whether a header is one that is kept out of logs: what it holds, or what a policy wants it to hold, lets people in.
 func isSensitiveHeader(header string) bool {
 	header = strings.ToLower(header)
-	for _, part := range []string{"authorization", "cookie", "token", "secret", "password", "passwd", "credential", "api-key", "apikey", "session", "signature"} {
+	for _, part := range []string{
+		"authorization", "cookie", "token", "secret", "password", "passwd", "credential", "api-key", "apikey",
+		"session", "signature",
+	} {
 		if strings.Contains(header, part) {
 			return true
 		}

@@ -23,12 +23,18 @@ func pathClause(p authz.Pattern) authz.Clause {
 	return &authz.Path{Pattern: p}
 }
 func newPolicy(name string, n int, clauses ...authz.Clause) authz.Policy {
-	return authz.Policy{Name: fmt.Sprintf("ns[shop]-policy[%s]-rule[%d]", name, n), Permissions: []authz.Clause{authz.And(clauses)}, Principals: []authz.Clause{authz.Always{}}}
+	return authz.Policy{
+		Name: fmt.Sprintf("ns[shop]-policy[%s]-rule[%d]", name, n), Permissions: []authz.Clause{authz.And(clauses)},
+		Principals: []authz.Clause{authz.Always{}},
+	}
 }
 
 // What a person reads in a log line of a denied request.
 func TestExplainDeniedRequests(t *testing.T) {
-	request := &authz.Request{HTTP: true, Method: "POST", Path: "/admin/users?q=1", Authority: "shop", Headers: fakeHeaders{"authorization": "Bearer abc", "x-team": "red\nblue"}}
+	request := &authz.Request{
+		HTTP: true, Method: "POST", Path: "/admin/users?q=1", Authority: "shop",
+		Headers: fakeHeaders{"authorization": "Bearer abc", "x-team": "red\nblue"},
+	}
 	team := func(v string) authz.Clause { return &authz.Header{Name: "x-team", Pattern: authz.Exact(v)} }
 	var many []authz.Clause
 	for i := range 50 {
@@ -43,34 +49,60 @@ func TestExplainDeniedRequests(t *testing.T) {
 	}{
 		{"a deny", authz.Deny, []authz.Policy{newPolicy("no-admin", 0, pathClause(authz.Prefix("/admin")))}, 100,
 			`DENY policy shop/no-admin rules[0] matched: path is "/admin/users", which matches "/admin*"`},
-		{"two clauses", authz.Deny, []authz.Policy{newPolicy("p", 3, methodClause("POST"), pathClause(authz.Prefix("/admin")))}, 100,
+		{"two clauses", authz.Deny, []authz.Policy{
+			newPolicy("p", 3, methodClause("POST"), pathClause(authz.Prefix("/admin"))),
+		}, 100,
 			`DENY policy shop/p rules[3] matched: method is "POST"; path is "/admin/users", which matches "/admin*"`},
 		{"what is not", authz.Deny, []authz.Policy{newPolicy("p", 0, &authz.Not{Clause: methodClause("GET")})}, 100,
 			`DENY policy shop/p rules[0] matched: method is "POST", which is not "GET"`},
-		{"everything", authz.Deny, []authz.Policy{newPolicy("all", 0, authz.Always{})}, 100, `DENY policy shop/all rules[0] matches every request`},
+		{
+			"everything", authz.Deny, []authz.Policy{newPolicy("all", 0, authz.Always{})}, 100,
+			`DENY policy shop/all rules[0] matches every request`,
+		},
 		{"no allow", authz.Allow, []authz.Policy{newPolicy("read", 0, methodClause("GET"))}, 100,
 			`no ALLOW policy matched: closest rule is shop/read rules[0]: method is "POST", expected "GET"`},
-		{"the nearest", authz.Allow, []authz.Policy{newPolicy("a", 0, methodClause("GET"), pathClause(authz.Exact("/x"))), newPolicy("b", 1, pathClause(authz.Prefix("/admin")), methodClause("PUT"))}, 100,
+		{"the nearest", authz.Allow, []authz.Policy{
+			newPolicy("a", 0, methodClause("GET"), pathClause(authz.Exact("/x"))),
+			newPolicy("b", 1, pathClause(authz.Prefix("/admin")), methodClause("PUT")),
+		}, 100,
 			`no ALLOW policy matched (2 rules): closest is shop/b rules[1]: method is "POST", expected "PUT"`},
-		{"as far as there was time", authz.Allow, []authz.Policy{newPolicy("a", 0, methodClause("GET"), pathClause(authz.Exact("/x"))), newPolicy("b", 1, pathClause(authz.Prefix("/admin")), methodClause("PUT"))}, 3,
+		{"as far as there was time", authz.Allow, []authz.Policy{
+			newPolicy("a", 0, methodClause("GET"), pathClause(authz.Exact("/x"))),
+			newPolicy("b", 1, pathClause(authz.Prefix("/admin")), methodClause("PUT")),
+		}, 3,
 			`no ALLOW policy matched (2 rules): closest of the first 1 is shop/a rules[0]: method is "POST", expected "GET"; path is "/admin/users", expected "/x"`},
-		{"no time", authz.Allow, []authz.Policy{newPolicy("a", 0, methodClause("GET"))}, 0, `no ALLOW policy matched (1 rule)`},
+		{
+			"no time", authz.Allow, []authz.Policy{newPolicy("a", 0, methodClause("GET"))}, 0,
+			`no ALLOW policy matched (1 rule)`,
+		},
 		{"no time, a match", authz.Deny, []authz.Policy{newPolicy("a", 0, methodClause("POST"))}, 0,
 			`DENY policy shop/a rules[0] matched (the rule is too large to explain in the log)`},
 		{"nothing can match", authz.Allow, nil, 100, `no ALLOW policy matched: no policy has a rule that can match`},
-		{"a policy without rules", authz.Allow, []authz.Policy{newPolicy("allow-nothing", 0, &authz.Not{Clause: authz.Always{}})}, 100,
+		{"a policy without rules", authz.Allow,
+			[]authz.Policy{newPolicy("allow-nothing", 0, &authz.Not{Clause: authz.Always{}})}, 100,
 			`no ALLOW policy matched: shop/allow-nothing has no rules, so it allows nothing`},
 		{"a long list", authz.Allow, []authz.Policy{newPolicy("m", 0, authz.Or(many))}, 100,
 			`no ALLOW policy matched: closest rule is shop/m rules[0]: method is "POST", expected "M0" or "M1" or "M2" or 47 more`},
-		{"a secret", authz.Allow, []authz.Policy{newPolicy("s", 0, &authz.Header{Name: "authorization", Pattern: authz.Exact("Bearer s3cret")})}, 100,
+		{"a secret", authz.Allow, []authz.Policy{
+			newPolicy("s", 0, &authz.Header{Name: "authorization", Pattern: authz.Exact("Bearer s3cret")}),
+		}, 100,
 			`no ALLOW policy matched: closest rule is shop/s rules[0]: header authorization is (redacted), expected a different value`},
-		{"a secret that is not there", authz.Allow, []authz.Policy{newPolicy("s", 0, &authz.Header{Name: "x-api-key", Pattern: authz.Exact("s3cret")})}, 100,
+		{"a secret that is not there", authz.Allow, []authz.Policy{
+			newPolicy("s", 0, &authz.Header{Name: "x-api-key", Pattern: authz.Exact("s3cret")}),
+		}, 100,
 			`no ALLOW policy matched: closest rule is shop/s rules[0]: header x-api-key is missing, expected a specific value (redacted)`},
 		{"a line break", authz.Allow, []authz.Policy{newPolicy("s", 0, team("red"))}, 100,
 			`no ALLOW policy matched: closest rule is shop/s rules[0]: header x-team is "red\nblue", expected "red"`},
-		{"another's name", authz.Deny, []authz.Policy{{Name: "mine", Permissions: []authz.Clause{methodClause("POST")}, Principals: []authz.Clause{authz.Always{}}}}, 100,
+		{"another's name", authz.Deny, []authz.Policy{
+			{
+				Name: "mine", Permissions: []authz.Clause{methodClause("POST")},
+				Principals: []authz.Clause{authz.Always{}},
+			},
+		}, 100,
 			`DENY policy mine matched: method is "POST"`},
-		{"a choice", authz.Allow, []authz.Policy{newPolicy("c", 0, authz.Or{authz.And{methodClause("GET"), pathClause(authz.Exact("/x"))}, team("red")})}, 100,
+		{"a choice", authz.Allow, []authz.Policy{
+			newPolicy("c", 0, authz.Or{authz.And{methodClause("GET"), pathClause(authz.Exact("/x"))}, team("red")}),
+		}, 100,
 			`no ALLOW policy matched: closest rule is shop/c rules[0]: header x-team is "red\nblue", expected "red" (the rule's other from and to entries did not match either)`},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -56,8 +56,10 @@ func AttributeName(name string) string {
 const quotedStringExpr = `"(?:[^"\\]|\\.)*"`
 
 var (
-	matcherPattern     = regexp.MustCompile(`(prefix |suffix |containing |regex |template )?(` + quotedStringExpr + `|[^ "]\S*)( in any case)?`)
-	listMatcherPattern = regexp.MustCompile(`a list with (` + quotedStringExpr + `|(?:prefix|suffix) ` + quotedStringExpr + `|regex "\.\+")`)
+	matcherPattern = regexp.MustCompile(`(prefix |suffix |containing |regex |template )?(` + quotedStringExpr +
+		`|[^ "]\S*)( in any case)?`)
+	listMatcherPattern = regexp.MustCompile(`a list with (` + quotedStringExpr + `|(?:prefix|suffix) ` +
+		quotedStringExpr + `|regex "\.\+")`)
 
 	namespacePattern       = regexp.MustCompile(`^(?:\.\*|spiffe://.*)/ns/(.*?)/(?:\.\*|sa/\.\*)$`)
 	serviceAccountPattern  = regexp.MustCompile(`^spiffe://\.\+/ns/([^/]*)/\(\.\+/\|\)sa/([^/]*?)\(/\.\+\)\?$`)
@@ -174,7 +176,8 @@ func FormatActual(name, text string) string {
 		return "none (the client has no mTLS identity)"
 	case name == "filter state "+authz.PeerPrincipal:
 		return strings.Replace(text, `"`+spiffePrefix, `"`, 1)
-	case text == "absent", text == "unknown", text == `""` && (AttributeName(name) == "host" || AttributeName(name) == "SNI"):
+	case text == "absent", text == "unknown",
+		text == `""` && (AttributeName(name) == "host" || AttributeName(name) == "SNI"):
 		return "none"
 	}
 	return text

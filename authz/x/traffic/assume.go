@@ -14,7 +14,9 @@ import (
 // hold. It also tells which of them any policy asks about.
 //
 // Rules keep their places, so that verdicts name the rule of the file.
-func assumeUnknownAttributes(policies []istio.Policy, has FieldSet, unknownMatches func(policyAction) bool) (out []istio.Policy, missing FieldSet) {
+func assumeUnknownAttributes(
+	policies []istio.Policy, has FieldSet, unknownMatches func(policyAction) bool,
+) (out []istio.Policy, missing FieldSet) {
 	for _, p := range policies {
 		a := assumption{knownFields: has, unknownMatches: unknownMatches(p.Spec.GetAction())}
 		a.strict = a.unknownMatches != assumePermissive(p.Spec.GetAction())
@@ -42,9 +44,21 @@ func assumeStrict(a policyAction) bool { return !assumePermissive(a) }
 // nobody is a rule that matches no request, at every proxy. Those of CUSTOM policies cannot ask for identities.
 func neverMatchingRule(of policyAction) *securityv1beta1.Rule {
 	if of == securityv1beta1.AuthorizationPolicy_CUSTOM {
-		return &securityv1beta1.Rule{To: []*securityv1beta1.Rule_To{{Operation: &securityv1beta1.Operation{Paths: []string{"/nobody.invalid"}, Hosts: []string{"nobody.invalid"}, Ports: []string{"65535"}}}}}
+		return &securityv1beta1.Rule{
+			To: []*securityv1beta1.Rule_To{
+				{
+					Operation: &securityv1beta1.Operation{
+						Paths: []string{"/nobody.invalid"}, Hosts: []string{"nobody.invalid"}, Ports: []string{"65535"},
+					},
+				},
+			},
+		}
 	}
-	return &securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{{Source: &securityv1beta1.Source{Principals: []string{"nobody.invalid/ns/nobody/sa/nobody"}}}}}
+	return &securityv1beta1.Rule{
+		From: []*securityv1beta1.Rule_From{
+			{Source: &securityv1beta1.Source{Principals: []string{"nobody.invalid/ns/nobody/sa/nobody"}}},
+		},
+	}
 }
 
 type policyAction = securityv1beta1.AuthorizationPolicy_Action
@@ -69,20 +83,28 @@ func (a *assumption) shouldDrop(f FieldSet) bool {
 // rule leaves out what is not known. False: the rule does not match.
 func (a *assumption) simplifyRule(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 {
-		r.From = slices.DeleteFunc(r.From, func(f *securityv1beta1.Rule_From) bool { return !a.clearUnknownLists(sourceLists(f.GetSource())) })
+		r.From = slices.DeleteFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
+			return !a.clearUnknownLists(sourceLists(f.GetSource()))
+		})
 		if len(r.From) == 0 {
 			return false
 		}
-		if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool { return proto.Size(f.GetSource()) == 0 }) {
+		if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
+			return proto.Size(f.GetSource()) == 0
+		}) {
 			r.From = nil // one of the alternatives holds for everybody
 		}
 	}
 	if len(r.GetTo()) > 0 {
-		r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool { return !a.clearUnknownLists(operationLists(t.GetOperation())) })
+		r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
+			return !a.clearUnknownLists(operationLists(t.GetOperation()))
+		})
 		if len(r.To) == 0 {
 			return false
 		}
-		if slices.ContainsFunc(r.To, func(t *securityv1beta1.Rule_To) bool { return proto.Size(t.GetOperation()) == 0 }) {
+		if slices.ContainsFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
+			return proto.Size(t.GetOperation()) == 0
+		}) {
 			r.To = nil
 		}
 	}
@@ -119,9 +141,12 @@ func sourceLists(s *securityv1beta1.Source) []fieldList {
 		return nil
 	}
 	return []fieldList{
-		{Identity, &s.Principals}, {Identity, &s.NotPrincipals}, {Identity, &s.Namespaces}, {Identity, &s.NotNamespaces}, {Identity, &s.ServiceAccounts},
-		{Identity, &s.NotServiceAccounts}, {Identity, &s.TrustDomains}, {Identity, &s.NotTrustDomains}, {SourceIP, &s.IpBlocks}, {SourceIP, &s.NotIpBlocks},
-		{RemoteIP, &s.RemoteIpBlocks}, {RemoteIP, &s.NotRemoteIpBlocks}, {neverLogged, &s.RequestPrincipals}, {neverLogged, &s.NotRequestPrincipals},
+		{Identity, &s.Principals}, {Identity, &s.NotPrincipals}, {Identity, &s.Namespaces},
+		{Identity, &s.NotNamespaces}, {Identity, &s.ServiceAccounts},
+		{Identity, &s.NotServiceAccounts}, {Identity, &s.TrustDomains}, {Identity, &s.NotTrustDomains},
+		{SourceIP, &s.IpBlocks}, {SourceIP, &s.NotIpBlocks},
+		{RemoteIP, &s.RemoteIpBlocks}, {RemoteIP, &s.NotRemoteIpBlocks}, {neverLogged, &s.RequestPrincipals},
+		{neverLogged, &s.NotRequestPrincipals},
 	}
 }
 
@@ -130,7 +155,8 @@ func operationLists(o *securityv1beta1.Operation) []fieldList {
 		return nil
 	}
 	return []fieldList{
-		{Host, &o.Hosts}, {Host, &o.NotHosts}, {Port, &o.Ports}, {Port, &o.NotPorts}, {Method, &o.Methods}, {Method, &o.NotMethods}, {Path, &o.Paths}, {Path, &o.NotPaths},
+		{Host, &o.Hosts}, {Host, &o.NotHosts}, {Port, &o.Ports}, {Port, &o.NotPorts}, {Method, &o.Methods},
+		{Method, &o.NotMethods}, {Path, &o.Paths}, {Path, &o.NotPaths},
 	}
 }
 

@@ -72,7 +72,10 @@ type Call struct {
 
 // Entry returns c as an access log entry.
 func (c *Call) Entry() *Entry {
-	e := &Entry{KnownFields: Identity, Service: strings.ToLower(c.Service), WasDenied: c.Denied, Count: c.Count, namespace: c.Namespace}
+	e := &Entry{
+		KnownFields: Identity, Service: strings.ToLower(c.Service), WasDenied: c.Denied, Count: c.Count,
+		namespace: c.Namespace,
+	}
 	e.Source, e.TCP = c.Source, c.Protocol == "tcp"
 	if e.loggedAtPods = c.Reporter == ReporterDestination; e.loggedAtPods && c.Workload != "" {
 		e.workload = istio.Object{Kind: "Workload", Namespace: c.Namespace, Name: c.Workload}
@@ -115,7 +118,8 @@ func isCallsLine(v map[string]any) bool {
 // it accounted for.
 func (r *Reader) readCallsLine(v map[string]any, each func(*Entry)) int {
 	if v["format"] != CallsFormat {
-		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.file, r.lineNumber, v["format"], CallsFormat)
+		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.file, r.lineNumber,
+			v["format"], CallsFormat)
 		return 0
 	}
 	var line struct {

@@ -99,7 +99,8 @@ func (t *csvParser) read(name string, from *bufio.Reader, each func(*Entry)) err
 		before := t.columns != nil
 		switch whole := strings.Join(row, string(t.separator)); {
 		case t.readRow(row, each) > 0:
-		case !before && !requestLinePattern.MatchString(whole), isProxyLogLine(strings.Join(row, "")), isProxyLogLine(row[indexesByLength(row)[0]]), slices.Equal(row, t.columns): // a title, and the header
+		case !before && !requestLinePattern.MatchString(whole), isProxyLogLine(strings.Join(row, "")),
+			isProxyLogLine(row[indexesByLength(row)[0]]), slices.Equal(row, t.columns): // a title, and the header
 			t.reader.countProxyLogLine()
 		default:
 			t.reader.countUnparsedLine(whole)

@@ -78,18 +78,22 @@ func ParseFormat(text string) (*Format, error) {
 		}
 		field := fieldForOperator(name, argument)
 		if literal == "" && len(f.fields) > 0 {
-			if before := f.fields[len(f.fields)-1]; field != fieldPath && (field != fieldOther || before != fieldOther) { // a path begins with its slash
+			if before := f.fields[len(f.fields)-1]; field != fieldPath &&
+				(field != fieldOther || before != fieldOther) { // a path begins with its slash
 				return nil, fmt.Errorf("cannot parse logs in this format: there is no separator between %s and the "+
 					"previous operator", text[m[0]:m[1]])
 			}
 			f.needsPattern = true
 		}
-		if name == "REQ" && (argument == "user-agent" || f.freeTextIndex < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
+		if name == "REQ" && (argument == "user-agent" ||
+			f.freeTextIndex < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
 			f.freeTextIndex = len(f.fields)
 		}
 		form := fieldExpr(field, name)
-		f.needsPattern = f.needsPattern || form == anyTextExpr && !strings.HasSuffix(literal, `"`) && !strings.HasSuffix(literal, "[")
-		f.literals, f.fields, f.maxLengths, forms = append(f.literals, literal), append(f.fields, field), append(f.maxLengths, limit), append(forms, form)
+		f.needsPattern = f.needsPattern ||
+			form == anyTextExpr && !strings.HasSuffix(literal, `"`) && !strings.HasSuffix(literal, "[")
+		f.literals, f.fields, f.maxLengths, forms = append(f.literals, literal), append(f.fields, field),
+			append(f.maxLengths, limit), append(forms, form)
 		literal = ""
 	}
 	f.literals = append(f.literals, literal+text[at:])
@@ -117,7 +121,8 @@ func fieldForOperator(name, argument string) logField {
 		}
 	case "CEL":
 		return map[string]logField{
-			"request.method": fieldMethod, "request.path": fieldPath, "request.url_path": fieldPath, "request.host": fieldHost, "response.code": fieldStatus,
+			"request.method": fieldMethod, "request.path": fieldPath, "request.url_path": fieldPath,
+			"request.host": fieldHost, "response.code": fieldStatus,
 			"connection.uri_san_peer_certificate": fieldIdentity, "xds.cluster_name": fieldCluster,
 		}[argument]
 	case "DOWNSTREAM_LOCAL_PORT", "DOWNSTREAM_DIRECT_LOCAL_PORT":
@@ -166,7 +171,8 @@ func (f *Format) parseLine(line string, e *Entry) bool {
 // take gives an entry the value of a field. One that Envoy may have cut off is another path, or another client.
 func (f *Format) setField(e *Entry, i int, value string) {
 	field := f.fields[i]
-	if f.maxLengths[i] > 0 && len(value) >= f.maxLengths[i] && (field == fieldPath && !strings.Contains(value, "?") || field == fieldHost || field == fieldIdentity) {
+	if f.maxLengths[i] > 0 && len(value) >= f.maxLengths[i] &&
+		(field == fieldPath && !strings.Contains(value, "?") || field == fieldHost || field == fieldIdentity) {
 		e.malformed = true
 	}
 	e.setField(field, value)

@@ -11,7 +11,8 @@ import (
 const anyTextExpr = `.*?`
 
 // wordy are the operators whose values may have spaces.
-var spacedOperatorPattern = regexp.MustCompile(`TIME$|TIME_LOCAL$|_V_START$|_V_END$|SUBJECT|ISSUER|REASON|METADATA|FILTER_STATE|CEL$|^REQ$|^RESP$|HEADER$|TRAILER$|ENVIRONMENT|BODY|QUERY_PARAM`)
+var spacedOperatorPattern = regexp.MustCompile(
+	`TIME$|TIME_LOCAL$|_V_START$|_V_END$|SUBJECT|ISSUER|REASON|METADATA|FILTER_STATE|CEL$|^REQ$|^RESP$|HEADER$|TRAILER$|ENVIRONMENT|BODY|QUERY_PARAM`)
 
 // formOf is a regular expression for the values of an operator.
 func fieldExpr(field logField, name string) string {

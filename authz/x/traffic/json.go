@@ -10,29 +10,52 @@ import (
 // keys are the names under which JSON logs have a field, the surest first: those of Istio's default JSON format, and what people configure. They are compared
 // without case and punctuation, and with the names of the objects around them.
 var jsonFieldNames = map[logField][]string{
-	fieldMethod:           {"method", "requestmethod", "httpmethod", "reqmethod", "verb", "httprequestmethod", "httprequestrequestmethod"},
-	fieldPath:             {"path", "xenvoyoriginalpath", "originalpath", "requestpath", "httppath", "reqpath", "uri", "requesturi", "urlpath", "url", "requesturl", "httptarget", "urloriginal", "httpurldetailspath", "httpurl", "httprequestrequesturl"},
-	fieldHost:             {"authority", "requestauthority", "host", "requesthost", "httphost", "hostheader", "urldomain"},
-	fieldIdentity:         {"principal", "sourceprincipal", "peerprincipal", "downstreampeerurisan", "downstreampeeruri", "peerurisan", "sourceidentity", "clientidentity", "peeridentity", "sourcespiffe", "spiffeid", "clientprincipal"},
+	fieldMethod: {
+		"method", "requestmethod", "httpmethod", "reqmethod", "verb", "httprequestmethod", "httprequestrequestmethod",
+	},
+	fieldPath: {
+		"path", "xenvoyoriginalpath", "originalpath", "requestpath", "httppath", "reqpath", "uri", "requesturi",
+		"urlpath", "url", "requesturl", "httptarget", "urloriginal", "httpurldetailspath", "httpurl",
+		"httprequestrequesturl",
+	},
+	fieldHost: {
+		"authority", "requestauthority", "host", "requesthost", "httphost", "hostheader", "urldomain",
+	},
+	fieldIdentity: {
+		"principal", "sourceprincipal", "peerprincipal", "downstreampeerurisan", "downstreampeeruri", "peerurisan",
+		"sourceidentity", "clientidentity", "peeridentity", "sourcespiffe", "spiffeid", "clientprincipal",
+	},
 	fieldDirectRemoteAddr: {"downstreamdirectremoteaddress", "directremoteaddress"},
-	fieldRemoteAddr:       {"downstreamremoteaddress", "remoteaddress", "remoteaddr", "clientaddress", "clientip", "sourceaddress", "sourceip", "source"},
-	fieldLocalAddr:        {"downstreamlocaladdress", "localaddress", "destinationaddress", "target"},
-	fieldSNI:              {"requestedservername", "sni", "servername"},
-	fieldUserAgent:        {"useragent", "httpuseragent", "useragentoriginal"},
-	fieldCluster:          {"upstreamcluster", "upstreamclusterraw", "cluster", "routename", "route"},
-	fieldStatus:           {"responsecode", "status", "statuscode", "code", "httpstatuscode", "responsestatus", "httpresponsestatuscode", "httprequeststatus"},
-	fieldDetails:          {"responsecodedetails", "details", "connectionterminationdetails", "closed"},
+	fieldRemoteAddr: {
+		"downstreamremoteaddress", "remoteaddress", "remoteaddr", "clientaddress", "clientip", "sourceaddress",
+		"sourceip", "source",
+	},
+	fieldLocalAddr: {"downstreamlocaladdress", "localaddress", "destinationaddress", "target"},
+	fieldSNI:       {"requestedservername", "sni", "servername"},
+	fieldUserAgent: {"useragent", "httpuseragent", "useragentoriginal"},
+	fieldCluster:   {"upstreamcluster", "upstreamclusterraw", "cluster", "routename", "route"},
+	fieldStatus: {
+		"responsecode", "status", "statuscode", "code", "httpstatuscode", "responsestatus", "httpresponsestatuscode",
+		"httprequeststatus",
+	},
+	fieldDetails: {"responsecodedetails", "details", "connectionterminationdetails", "closed"},
 }
 
 // wrappers are objects in which collectors put a whole entry, and inner are texts that hold a whole line.
 var (
-	wrapperKeys      = []string{"jsonpayload", "log", "message", "msg", "accesslog", "attributes", "body", "fields", "source", "data", "event", "envoy", "json", "parsed", "result", "content"}
-	embeddedLineKeys = []string{"log", "message", "msg", "textpayload", "body", "line", "raw", "content", "event", "logentry", "logmessage"}
+	wrapperKeys = []string{
+		"jsonpayload", "log", "message", "msg", "accesslog", "attributes", "body", "fields", "source", "data", "event",
+		"envoy", "json", "parsed", "result", "content",
+	}
+	embeddedLineKeys = []string{
+		"log", "message", "msg", "textpayload", "body", "line", "raw", "content", "event", "logentry", "logmessage",
+	}
 )
 
 // fieldNames are what --field calls a field.
 var fieldsByFlagName = map[string]logField{
-	"method": fieldMethod, "path": fieldPath, "host": fieldHost, "identity": fieldIdentity, "address": fieldRemoteAddr, "destination": fieldLocalAddr, "cluster": fieldCluster, "status": fieldStatus,
+	"method": fieldMethod, "path": fieldPath, "host": fieldHost, "identity": fieldIdentity, "address": fieldRemoteAddr,
+	"destination": fieldLocalAddr, "cluster": fieldCluster, "status": fieldStatus,
 }
 
 type rankedField struct {
@@ -95,10 +118,12 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *Entry) (ok bool,
 	}
 	method, hasMethod := all[fieldMethod]
 	path, hasPath := all[fieldPath]
-	if _, has := all[fieldCluster]; !has && (!hasPath || !hasMethod && path.rank > 0 && requestLinePattern.MatchString(n.longestString)) { // a collector has the path of the file
+	if _, has := all[fieldCluster]; !has &&
+		(!hasPath || !hasMethod && path.rank > 0 && requestLinePattern.MatchString(n.longestString)) { // a collector has the path of the file
 		return false, n.longestString // people give a column whatever name
 	}
-	if host := all[fieldHost]; host.rank > 0 && normalizeKey(strings.TrimPrefix(host.name, host.parentPath)) == "host" && host.parentPath != method.parentPath {
+	if host := all[fieldHost]; host.rank > 0 &&
+		normalizeKey(strings.TrimPrefix(host.name, host.parentPath)) == "host" && host.parentPath != method.parentPath {
 		delete(all, fieldHost) // it is the machine on which the collector ran
 	}
 	for f := fieldMethod; f <= fieldDetails; f++ {
@@ -112,7 +137,9 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *Entry) (ok bool,
 	return e.finalize(), ""
 }
 
-func (n *jsonFieldMapper) collectCandidates(object map[string]any, plain, full string, into map[logField]fieldCandidate, text *string, depth int) {
+func (n *jsonFieldMapper) collectCandidates(
+	object map[string]any, plain, full string, into map[logField]fieldCandidate, text *string, depth int,
+) {
 	for name, value := range object {
 		key, whole := plain+normalizeKey(name), full+name
 		if list, ok := value.([]any); ok && len(list) == 1 { // Elasticsearch's fields are lists

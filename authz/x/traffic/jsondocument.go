@@ -16,7 +16,8 @@ func isJSONDocument(start []byte) bool {
 	}
 	first, _, more := bytes.Cut(start, []byte("\n"))
 	first = bytes.TrimSpace(first)
-	return more && (bytes.HasSuffix(first, []byte("{")) || bytes.HasSuffix(first, []byte("["))) || !more && len(start) > sniffSize/2
+	return more && (bytes.HasSuffix(first, []byte("{")) || bytes.HasSuffix(first, []byte("["))) ||
+		!more && len(start) > sniffSize/2
 }
 
 // compacted reads indented JSON as a line for each object: of an array for each of its elements.

@@ -177,7 +177,8 @@ func (r *Reader) countUnparsedElement(v any) {
 		return
 	}
 	whole, _ := json.Marshal(v) //nolint:errcheck // it was JSON
-	if _, line = r.jsonFields.parseObject(object, new(Entry)); !strings.Contains(line, " ") || isProxyLogLine(string(whole)) {
+	if _, line = r.jsonFields.parseObject(object, new(Entry)); !strings.Contains(line, " ") ||
+		isProxyLogLine(string(whole)) {
 		line = string(whole)
 	}
 	r.countNonEntry(line)

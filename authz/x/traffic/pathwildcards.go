@@ -49,7 +49,8 @@ func isSingleSegment(segments []string) bool {
 }
 
 // pageEndings are those of scripts, settings and backups: each is a page of its own, and scanners ask for them by the hundred.
-const pageExtensions = " php php3 php5 phtml asp aspx ashx axd jsp jspx do action cgi pl py rb sh cfm bak old orig swp save sql db zip tar gz tgz rar 7z env ini conf config cfg log yml yaml pem key "
+const pageExtensions = " php php3 php5 phtml asp aspx ashx axd jsp jspx do action cgi pl py rb sh cfm bak old orig " +
+	"swp save sql db zip tar gz tgz rar 7z env ini conf config cfg log yml yaml pem key "
 
 // isPage knows a segment that is not one of the many names of a resource, whatever it has in it.
 func isPageSegment(s string) bool {

@@ -21,7 +21,9 @@ func (s *PolicyGenerator) service(o istio.Object) *istio.Service {
 func (s *PolicyGenerator) enforcementPoint(e *Entry, o istio.Object) (destination, uint16) {
 	svc := s.service(o)
 	// Sidecars and gateways bypass waypoints.
-	to := destination{o, e.loggedAtPods || e.loggedAtClient || svc != nil && svc.Waypoint == nil && !svc.WaypointUnknown}
+	to := destination{
+		o, e.loggedAtPods || e.loggedAtClient || svc != nil && svc.Waypoint == nil && !svc.WaypointUnknown,
+	}
 	if svc != nil && len(svc.Selector) == 0 {
 		to.atPods = false // There are no pods to select.
 	}

@@ -192,7 +192,8 @@ func (r *Reader) countUnparsedLine(text string) {
 	r.Stats.Lines++
 	r.Stats.UnparsedLines++
 	if len(r.Stats.UnparsedExamples) < 3 {
-		r.Stats.UnparsedExamples = append(r.Stats.UnparsedExamples, UnparsedLine{r.file, r.lineNumber, truncate(text, 120)})
+		r.Stats.UnparsedExamples = append(r.Stats.UnparsedExamples,
+			UnparsedLine{r.file, r.lineNumber, truncate(text, 120)})
 	}
 }
 
@@ -239,17 +240,21 @@ func (r *Reader) emitEntry(e *Entry, each func(*Entry)) int {
 
 // valid refuses text that is not UTF-8: policies are, and a replaced byte would be another path.
 func (e *Entry) isValidUTF8() bool {
-	return utf8.ValidString(e.Path) && utf8.ValidString(e.Method) && utf8.ValidString(e.Host) && utf8.ValidString(e.Source) && utf8.ValidString(e.Service)
+	return utf8.ValidString(e.Path) && utf8.ValidString(e.Method) && utf8.ValidString(e.Host) &&
+		utf8.ValidString(e.Source) && utf8.ValidString(e.Service)
 }
 
 // other is a line of a proxy's own log: istio's agent, Envoy, and gowaypoint as text. Collectors write its tabs as \t, and some exports as spaces.
-var proxyLogPattern = regexp.MustCompile(`(\t|\\t|\dZ +)(debug|info|warn|warning|error|critical|fatal)(\t|\\t| )|(^|")\[[0-9-]+[ T][0-9:.]+\]\[\d+\]\[[a-z]+\]|\blevel=[A-Z]+ msg=`)
+var proxyLogPattern = regexp.MustCompile(
+	`(\t|\\t|\dZ +)(debug|info|warn|warning|error|critical|fatal)(\t|\\t| )|(^|")\[[0-9-]+[ T][0-9:.]+\]\[\d+\]\[[a-z]+\]|\blevel=[A-Z]+ msg=`)
 
 // withLevel is such a line as JSON. Collectors give a level to access logs too, so it is none if it has a request line.
-var jsonLevelPattern, requestLinePattern = regexp.MustCompile(`"level": ?"[A-Za-z]+"`), regexp.MustCompile(`[A-Z] /\S* HTTP/\d`)
+var jsonLevelPattern, requestLinePattern = regexp.MustCompile(`"level": ?"[A-Za-z]+"`),
+	regexp.MustCompile(`[A-Z] /\S* HTTP/\d`)
 
 func isProxyLogLine(text string) bool {
-	return strings.TrimSpace(text) == "" || proxyLogPattern.MatchString(text) || jsonLevelPattern.MatchString(text) && !requestLinePattern.MatchString(text)
+	return strings.TrimSpace(text) == "" || proxyLogPattern.MatchString(text) ||
+		jsonLevelPattern.MatchString(text) && !requestLinePattern.MatchString(text)
 }
 
 func truncate(s string, limit int) string {

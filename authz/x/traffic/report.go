@@ -115,7 +115,8 @@ func (r *Report) Add(e *Entry, before *ReplayResult, a ReplayResult) {
 // Done puts the groups in order.
 func (r *Report) SortGroups() {
 	slices.SortStableFunc(r.Groups, func(a, b *Group) int {
-		return cmp.Or(cmp.Compare(b.Count, a.Count), strings.Compare(a.Service+a.Path+a.Method+a.Client, b.Service+b.Path+b.Method+b.Client))
+		return cmp.Or(cmp.Compare(b.Count, a.Count),
+			strings.Compare(a.Service+a.Path+a.Method+a.Client, b.Service+b.Path+b.Method+b.Client))
 	})
 }
 

@@ -35,7 +35,8 @@ func (e *Entry) Destination(set *manifest.Set) (istio.Object, bool) {
 	if e.Service == "" && e.workload.Name != "" {
 		isCalled := func(w *istio.Workload) bool { return w.Name == e.workload.Name }
 		for _, s := range set.Mesh.Services {
-			if s.Namespace == e.workload.Namespace && len(s.Selector) > 0 && slices.ContainsFunc(set.WorkloadsWithLabels(s.Namespace, s.Selector), isCalled) {
+			if s.Namespace == e.workload.Namespace && len(s.Selector) > 0 &&
+				slices.ContainsFunc(set.WorkloadsWithLabels(s.Namespace, s.Selector), isCalled) {
 				return s.Object, true
 			}
 		}
@@ -50,7 +51,8 @@ func (e *Entry) Target(set *manifest.Set) (istio.Object, bool) {
 	if e.workload.Name == "" {
 		return o, ok
 	}
-	if s := set.Service(o); e.Service == "" || s != nil && s.Waypoint != nil && !e.IsFrom(set.WaypointPrincipal(*s.Waypoint)) {
+	if s := set.Service(o); e.Service == "" ||
+		s != nil && s.Waypoint != nil && !e.IsFrom(set.WaypointPrincipal(*s.Waypoint)) {
 		return e.workload, true
 	}
 	return o, ok
@@ -65,4 +67,5 @@ func (e *Entry) IsFrom(principal string) bool {
 func (e *Entry) requestCount() int { return max(e.Count, 1) }
 
 // IdentifiedNote warns that [Entry.Identify] was used.
-const IdentityByAddressNote = "clients were identified by the IP addresses of Pods in the input; a reused address can result in the wrong identity"
+const IdentityByAddressNote = "clients were identified by the IP addresses of Pods in the input; a reused address " +
+	"can result in the wrong identity"

@@ -52,12 +52,14 @@ const maxRequestKeys = 200_000
 
 // Reasons for leaving out entries.
 const (
-	skipRejected            = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
-	skipNoService           = "the log does not identify a destination Service; specify it with --for"
-	skipNoIdentity          = "the client had no identity, so a rule for that client would allow all clients"
-	skipClientSideLog       = "the entry is from the client's proxy, which does not log its own identity; use the destination's log"
-	skipNotExpressible      = "the path, method or client cannot be expressed in a policy"
-	skipUnknownDestination  = "the destination is an external host or a pod; pass its ServiceEntry, or its Service and workload, with -f"
+	skipRejected      = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
+	skipNoService     = "the log does not identify a destination Service; specify it with --for"
+	skipNoIdentity    = "the client had no identity, so a rule for that client would allow all clients"
+	skipClientSideLog = "the entry is from the client's proxy, which does not log its own identity; use the " +
+		"destination's log"
+	skipNotExpressible     = "the path, method or client cannot be expressed in a policy"
+	skipUnknownDestination = "the destination is an external host or a pod; pass its ServiceEntry, or its Service " +
+		"and workload, with -f"
 	skipNoIdentityAtZtunnel = "the log has no client identity, and ztunnel cannot enforce rules on methods and paths"
 	skipTooManyPaths        = "too many distinct paths"
 )
@@ -123,7 +125,8 @@ func skipReason(e *Entry, service istio.Object) string {
 		return skipClientSideLog
 	case client == "nobody":
 		return skipNoIdentity
-	case client != "" && !isPolicyLiteral(client), !e.TCP && e.Count == 0 && (!valid || !isPolicyLiteral(path) || !isPolicyLiteral(e.Method)):
+	case client != "" && !isPolicyLiteral(client),
+		!e.TCP && e.Count == 0 && (!valid || !isPolicyLiteral(path) || !isPolicyLiteral(e.Method)):
 		return skipNotExpressible
 	}
 	return ""
@@ -139,7 +142,8 @@ func (s *PolicyGenerator) recordSkipped(reason string, e *Entry) {
 // writable tells whether a path means itself in a policy, as it is and with templates (the literals of Envoy's uri_template).
 func isPolicyLiteral(path string) bool {
 	return path != "" && !strings.ContainsFunc(path, func(c rune) bool {
-		return (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && !strings.ContainsRune("/-._~%!$&'()+,;:@=", c)
+		return (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') &&
+			!strings.ContainsRune("/-._~%!$&'()+,;:@=", c)
 	})
 }
 
@@ -164,7 +168,8 @@ func collapseSiblings(all map[requestKey]int, threshold int) map[requestKey]int 
 		each := func(k requestKey, f func(i int, at spot, segments []string) bool) {
 			segments := strings.Split(k.path, "/")
 			for i := len(segments) - 1; i > 0; i-- {
-				if segments[i] == segmentWildcard || segments[i] == "" || isPageSegment(segments[i]) || isSingleSegment(segments) && !isIDSegment(segments[i]) {
+				if segments[i] == segmentWildcard || segments[i] == "" || isPageSegment(segments[i]) ||
+					isSingleSegment(segments) && !isIDSegment(segments[i]) {
 					continue
 				}
 				around := strings.Join(segments[:i], "/") + "/\x00/" + strings.Join(segments[i+1:], "/")
@@ -340,7 +345,8 @@ func (s *PolicyGenerator) buildPolicy(to destination, all map[requestKey]int) Po
 		}
 		key := ""
 		for _, op := range r.Operations {
-			key += strings.Join(op.Methods, " ") + "\n" + strings.Join(op.Paths, " ") + "\n" + strings.Join(op.NotPaths, " ") + "\n" + strings.Join(op.Ports, " ") + "\n\n"
+			key += strings.Join(op.Methods, " ") + "\n" + strings.Join(op.Paths, " ") + "\n" +
+				strings.Join(op.NotPaths, " ") + "\n" + strings.Join(op.Ports, " ") + "\n\n"
 		}
 		if client == "" {
 			key = "everybody " + key

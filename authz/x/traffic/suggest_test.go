@@ -15,7 +15,8 @@ func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
 	const pages = 230_000
 	var log strings.Builder
 	for i := range pages {
-		fmt.Fprintf(&log, `{"method":"GET","path":"/%s","response_code":200,"upstream_cluster":"inbound-vip|80|http|web.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/a/sa/b"}`+"\n", strings.Map(func(c rune) rune { return c - '0' + 'g' }, strconv.Itoa(i)))
+		fmt.Fprintf(&log,
+			`{"method":"GET","path":"/%s","response_code":200,"upstream_cluster":"inbound-vip|80|http|web.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/a/sa/b"}`+"\n", strings.Map(func(c rune) rune { return c - '0' + 'g' }, strconv.Itoa(i)))
 	}
 	r, err := traffic.NewReader(traffic.Options{})
 	if err != nil {
@@ -36,17 +37,24 @@ func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
 
 // A policy is for who enforces it in the mesh, whoever has written the log.
 func TestGeneratedPolicyMatchesEnforcer(t *testing.T) {
-	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: cart, namespace: shop}\nspec: {selector: {app.kubernetes.io/name: cart}, ports: [{name: http, port: 80}]}\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: shop, labels: {%s}}\n"
+	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: cart, namespace: shop}\nspec: {selector: " +
+		"{app.kubernetes.io/name: cart}, ports: [{name: http, port: 80}]}\n---\napiVersion: v1\nkind: " +
+		"Namespace\nmetadata: {name: shop, labels: {%s}}\n"
 	for labels, want := range map[string]string{
 		"istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint": "targetRefs:",
-		"istio-injection: enabled":         "app.kubernetes.io/name: cart\n  rules:\n  # 9 requests from 1 client\n  - from:\n    - source:\n        principals:\n        - cluster.local/ns/a/sa/b\n    to:",
-		"istio.io/dataplane-mode: ambient": "principals:\n        - cluster.local/ns/a/sa/b\n    to:\n    - operation: # 9 requests\n        ports:\n        - \"80\"\n$",
+		"istio-injection: enabled": "app.kubernetes.io/name: cart\n  rules:\n  # 9 requests from 1 " +
+			"client\n  - from:\n    - source:\n        principals:\n        - cluster.local/ns/a/sa/b\n    to:",
+		"istio.io/dataplane-mode: ambient": "principals:\n        - cluster.local/ns/a/sa/b\n    to:\n    - " +
+			"operation: # 9 requests\n        ports:\n        - \"80\"\n$",
 	} {
-		set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: fmt.Appendf(nil, service, labels)}}, manifest.Options{})
+		set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: fmt.Appendf(nil, service, labels)}},
+			manifest.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		all, _ := readLog(t, traffic.Options{}, strings.Repeat(`{"method":"GET","path":"/a","response_code":200,"upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/a/sa/b"}`+"\n", 9))
+		all, _ := readLog(t, traffic.Options{},
+			strings.Repeat(
+				`{"method":"GET","path":"/a","response_code":200,"upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/a/sa/b"}`+"\n", 9))
 		s := traffic.PolicyGenerator{Mesh: set}
 		for i := range all {
 			s.Add(&all[i])

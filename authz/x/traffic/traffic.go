@@ -45,7 +45,10 @@ const (
 )
 
 // names are those of the fields in their order, for people.
-var fieldDisplayNames = []string{"method", "path", "host", "client identity", "client address", "remote address", "port", "destination address", "SNI", "user agent", "tokens or other headers"}
+var fieldDisplayNames = []string{
+	"method", "path", "host", "client identity", "client address", "remote address", "port", "destination address",
+	"SNI", "user agent", "tokens or other headers",
+}
 
 func (f FieldSet) String() string {
 	var out []string
@@ -99,7 +102,8 @@ func (e *Entry) ServiceObject() (o istio.Object, ok bool) {
 
 // isLabel knows the names that Kubernetes gives Services and namespaces (RFC 1123).
 func isDNSLabel(s string) bool {
-	return s != "" && len(s) <= 63 && !strings.ContainsFunc(s, func(c rune) bool { return (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '-' })
+	return s != "" && len(s) <= 63 &&
+		!strings.ContainsFunc(s, func(c rune) bool { return (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '-' })
 }
 
 // field takes one value of a log. "-" is Envoy's for what is not there, which is something else than a log that does not have it.
@@ -171,7 +175,8 @@ func (e *Entry) setField(f logField, value string) {
 		status, err := strconv.ParseUint(value, 10, 16)
 		e.Status, e.malformed = int(status), e.malformed || err != nil && !absent
 	case fieldDetails:
-		e.WasDenied = e.WasDenied || strings.HasPrefix(value, "rbac_access_denied") || strings.HasPrefix(value, "ext_authz_denied")
+		e.WasDenied = e.WasDenied || strings.HasPrefix(value, "rbac_access_denied") ||
+			strings.HasPrefix(value, "ext_authz_denied")
 	case fieldProtocol, fieldOther:
 	}
 }
@@ -198,7 +203,8 @@ func (e *Entry) finalize() (ok bool) {
 	if e.identityNotLogged = e.loggedAtClient && e.KnownFields&Identity != 0 && e.Source == ""; e.identityNotLogged {
 		e.KnownFields &^= Identity
 	}
-	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.loggedAtPods && e.Service == "" && strings.HasSuffix(host, ".svc.cluster.local") {
+	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.loggedAtPods && e.Service == "" &&
+		strings.HasSuffix(host, ".svc.cluster.local") {
 		e.Service = host // the name of a sidecar's inbound cluster has none
 	}
 	e.TCP = e.KnownFields&Method != 0 && e.Method == "" || e.KnownFields&(Method|Path) == 0
@@ -217,7 +223,8 @@ func isMethodToken(s string) bool {
 		return false // HTTP allows it, but in a log it is a number or a date in the wrong place
 	}
 	return !strings.ContainsFunc(s, func(c rune) bool {
-		return (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && !strings.ContainsRune("!#$%&'*+-.^_`|~", c)
+		return (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') &&
+			!strings.ContainsRune("!#$%&'*+-.^_`|~", c)
 	})
 }
 

@@ -38,7 +38,10 @@ func TestReadLogFormats(t *testing.T) {
 		lacks     traffic.FieldSet
 	}{
 		{"Istio's text", istioLogLine, traffic.Options{}, traffic.Identity},
-		{"with a reason at its end", istioLogLine + ` "no ALLOW policy \"matches\""`, traffic.Options{}, traffic.Identity},
+		{
+			"with a reason at its end", istioLogLine + ` "no ALLOW policy \"matches\""`, traffic.Options{},
+			traffic.Identity,
+		},
 		{"kubectl logs --timestamps", "2026-12-21T18:00:00.1Z " + istioLogLine, traffic.Options{}, 0},
 		{"kubectl logs --prefix", "[pod/waypoint-7/istio-proxy] " + istioLogLine, traffic.Options{}, 0},
 		{"containerd's", "2026-12-21T18:00:00.1Z stdout F " + istioLogLine, traffic.Options{}, 0},
@@ -46,16 +49,29 @@ func TestReadLogFormats(t *testing.T) {
 		{"with CRLF and a mark", "\ufeff" + istioLogLine + "\r\n", traffic.Options{}, 0},
 		{"of PowerShell", utf16Text(istioLogLine + "\r\n" + istioLogLine), traffic.Options{}, 0},
 		{"with CR alone", istioLogLine + "\r" + istioLogLine, traffic.Options{}, 0},
-		{"a sidecar's, of what came in", strings.NewReplacer("inbound-vip|80|http|cart.shop.svc.cluster.local", "inbound|8080||", ":50024 -", ":50024 outbound_.80_._.cart.shop.svc.cluster.local").Replace(istioLogLine),
-			traffic.Options{}, traffic.Identity},
+		{
+			"a sidecar's, of what came in", strings.NewReplacer("inbound-vip|80|http|cart.shop.svc.cluster.local",
+				"inbound|8080||", ":50024 -",
+				":50024 outbound_.80_._.cart.shop.svc.cluster.local").Replace(istioLogLine),
+			traffic.Options{}, traffic.Identity,
+		},
 		{"Istio's JSON", json, traffic.Options{}, traffic.Identity},
 		{"JSON in an array", "[\n" + json + ",\n" + json + "]", traffic.Options{}, 0},
 		{"JSON in a collector's object", `{"jsonPayload":` + json + `,"host":"node-1"}`, traffic.Options{}, 0},
-		{"names of OpenTelemetry", `{"attributes":{"http.request.method":"GET","url.path":"/cart/1?x=1","host":"cart:80","upstream_cluster":"outbound|80||cart.shop.svc.cluster.local"}}`, traffic.Options{}, 0},
-		{"names of one's own", `{"what":"GET","where":"/cart/1?x=1","authority":"cart:80","cluster":"outbound|80||cart.shop.svc.cluster.local"}`,
-			traffic.Options{Fields: map[string]string{"method": "what", "path": "where"}}, 0},
-		{"a format of one's own", "GET;/cart/1?x=1;cart:80;outbound|80||cart.shop.svc.cluster.local;spiffe://cluster.local/ns/web/sa/a",
-			traffic.Options{Format: "%REQ(:METHOD)%;%REQ(:PATH)%;%REQ(:AUTHORITY)%;%UPSTREAM_CLUSTER%;%DOWNSTREAM_PEER_URI_SAN%"}, 0},
+		{
+			"names of OpenTelemetry",
+			`{"attributes":{"http.request.method":"GET","url.path":"/cart/1?x=1","host":"cart:80","upstream_cluster":"outbound|80||cart.shop.svc.cluster.local"}}`, traffic.Options{}, 0,
+		},
+		{
+			"names of one's own",
+			`{"what":"GET","where":"/cart/1?x=1","authority":"cart:80","cluster":"outbound|80||cart.shop.svc.cluster.local"}`,
+			traffic.Options{Fields: map[string]string{"method": "what", "path": "where"}}, 0,
+		},
+		{"a format of one's own",
+			"GET;/cart/1?x=1;cart:80;outbound|80||cart.shop.svc.cluster.local;spiffe://cluster.local/ns/web/sa/a",
+			traffic.Options{
+				Format: "%REQ(:METHOD)%;%REQ(:PATH)%;%REQ(:AUTHORITY)%;%UPSTREAM_CLUSTER%;%DOWNSTREAM_PEER_URI_SAN%",
+			}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			all, stats := readLog(t, c.options, c.log)
@@ -63,7 +79,8 @@ func TestReadLogFormats(t *testing.T) {
 				t.Fatalf("%+v", stats)
 			}
 			e := all[0]
-			if o, ok := e.ServiceObject(); e.Method != "GET" || e.Path != "/cart/1?x=1" || e.Host != "cart:80" || !ok || o.Name != "cart" || o.Namespace != "shop" || e.Port != 80 {
+			if o, ok := e.ServiceObject(); e.Method != "GET" || e.Path != "/cart/1?x=1" || e.Host != "cart:80" || !ok ||
+				o.Name != "cart" || o.Namespace != "shop" || e.Port != 80 {
 				t.Errorf("%+v", e)
 			}
 			if e.KnownFields&c.lacks != 0 {
@@ -93,7 +110,8 @@ func TestClientCannotForgeFields(t *testing.T) {
 
 // A connection that is not HTTP has neither method nor path.
 func TestReadTCPConnection(t *testing.T) {
-	tcp := strings.NewReplacer("GET /cart/1?x=1 HTTP/2", "- - -", "cart:80", "-", "|80|http|", "|3306|tcp|", " 200 ", " 0 ").Replace(istioLogLine)
+	tcp := strings.NewReplacer("GET /cart/1?x=1 HTTP/2", "- - -", "cart:80", "-", "|80|http|", "|3306|tcp|", " 200 ",
+		" 0 ").Replace(istioLogLine)
 	all, stats := readLog(t, traffic.Options{}, tcp)
 	if len(all) != 1 || !all[0].TCP || all[0].Port != 3306 {
 		t.Fatalf("%+v %+v", all, stats)
@@ -108,11 +126,14 @@ func TestReadTCPConnection(t *testing.T) {
 // What is no entry is counted, and the proxy's own log is none of that.
 func TestNonEntryLinesAreCounted(t *testing.T) {
 	log := strings.Join([]string{
-		istioLogLine, "", "2026-12-21T18:00:00.000000Z\tinfo\txdsproxy\tconnected", "[2026-12-21 18:00:00.123][12][warning][config] text", `time=2026 level=INFO msg="request denied"`,
-		"something else", `{"a": 1}`, strings.Repeat("x", 2<<20), strings.Replace(istioLogLine, "/cart/1", "/cart/\xff", 1),
+		istioLogLine, "", "2026-12-21T18:00:00.000000Z\tinfo\txdsproxy\tconnected",
+		"[2026-12-21 18:00:00.123][12][warning][config] text", `time=2026 level=INFO msg="request denied"`,
+		"something else", `{"a": 1}`, strings.Repeat("x", 2<<20),
+		strings.Replace(istioLogLine, "/cart/1", "/cart/\xff", 1),
 	}, "\n")
 	all, stats := readLog(t, traffic.Options{}, log)
-	if len(all) != 1 || stats.ProxyLogLines != 4 || stats.UnparsedLines != 4 || len(stats.UnparsedExamples) != 3 || stats.UnparsedExamples[0].Line != 6 {
+	if len(all) != 1 || stats.ProxyLogLines != 4 || stats.UnparsedLines != 4 || len(stats.UnparsedExamples) != 3 ||
+		stats.UnparsedExamples[0].Line != 6 {
 		t.Errorf("%d entries, %+v", len(all), stats)
 	}
 }
@@ -146,18 +167,42 @@ func TestReplayWithMissingAttributes(t *testing.T) {
 		reason string
 	}{
 		{`{rules: [{to: [{operation: {methods: [GET]}}]}]}`, traffic.Allowed, ""},
-		{`{rules: [{from: [{source: {namespaces: [web]}}], to: [{operation: {methods: [GET]}}]}]}`, traffic.Unknown, "client identity"},
-		{`{rules: [{from: [{source: {namespaces: [web]}}], to: [{operation: {methods: [POST]}}]}]}`, traffic.Denied, "method"},
-		{`{rules: [{from: [{source: {namespaces: [web]}}]}, {to: [{operation: {methods: [GET]}}]}]}`, traffic.Allowed, ""},
+		{
+			`{rules: [{from: [{source: {namespaces: [web]}}], to: [{operation: {methods: [GET]}}]}]}`, traffic.Unknown,
+			"client identity",
+		},
+		{
+			`{rules: [{from: [{source: {namespaces: [web]}}], to: [{operation: {methods: [POST]}}]}]}`,
+			traffic.Denied, "method",
+		},
+		{
+			`{rules: [{from: [{source: {namespaces: [web]}}]}, {to: [{operation: {methods: [GET]}}]}]}`,
+			traffic.Allowed, "",
+		},
 		{`{action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}]}`, traffic.Unknown, "client identity"},
-		{`{action: DENY, rules: [{from: [{source: {notNamespaces: [web]}}], to: [{operation: {paths: [/other]}}]}]}`, traffic.Allowed, ""},
-		{`{action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}, {to: [{operation: {paths: ["/cart/*"]}}]}]}`, traffic.Denied, "rules[1]"},
+		{
+			`{action: DENY, rules: [{from: [{source: {notNamespaces: [web]}}], to: [{operation: {paths: [/other]}}]}]}`,
+			traffic.Allowed, "",
+		},
+		{
+			`{action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}, {to: [{operation: {paths: ["/cart/*"]}}]}]}`, traffic.Denied, "rules[1]",
+		},
 		{`{rules: [{when: [{key: "request.headers[x-team]", values: [a]}]}]}`, traffic.Unknown, "other headers"},
 		{`{rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]}`, traffic.Unknown, "tokens"},
-		{`{rules: [{from: [{source: {namespaces: [web]}}, {source: {remoteIpBlocks: [10.244.0.0/16]}}]}]}`, traffic.Allowed, ""},
+		{
+			`{rules: [{from: [{source: {namespaces: [web]}}, {source: {remoteIpBlocks: [10.244.0.0/16]}}]}]}`,
+			traffic.Allowed, "",
+		},
 	} {
-		set, err := manifest.Read([]manifest.Source{{Name: "p.yaml", Data: []byte("apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: p, namespace: shop}\nspec:\n  " +
-			strings.Replace(c.spec, "{", `{targetRefs: [{kind: Service, group: "", name: cart}], `, 1))}}, manifest.Options{})
+		set, err := manifest.Read([]manifest.Source{
+			{
+				Name: "p.yaml",
+				Data: []byte("apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: p, " +
+					"namespace: shop}\nspec:\n  " +
+					strings.Replace(c.spec, "{", `{targetRefs: [{kind: Service, group: "", name: cart}], `, 1)),
+			},
+		},
+			manifest.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -218,7 +263,8 @@ func FuzzRead(f *testing.F) {
 		if err := traffic.WriteYAML(&out, policies, s.SkippedByReason); err != nil {
 			t.Fatal(err)
 		}
-		if set, err := manifest.Read([]manifest.Source{{Name: "p.yaml", Data: []byte(out.String())}}, manifest.Options{}); err != nil || len(set.Policies) != len(policies) {
+		if set, err := manifest.Read([]manifest.Source{{Name: "p.yaml", Data: []byte(out.String())}},
+			manifest.Options{}); err != nil || len(set.Policies) != len(policies) {
 			t.Errorf("%v in\n%s", err, &out)
 		}
 	})
@@ -238,7 +284,9 @@ func TestReroutedRequestKeepsCalledService(t *testing.T) {
 	} {
 		log += "GET / " + l + "\n"
 	}
-	r, err := traffic.NewReader(traffic.Options{Format: "%REQ(:METHOD)% %REQ(:PATH)% %REQ(:AUTHORITY)% %UPSTREAM_CLUSTER% %DOWNSTREAM_LOCAL_ADDRESS%"})
+	r, err := traffic.NewReader(traffic.Options{
+		Format: "%REQ(:METHOD)% %REQ(:PATH)% %REQ(:AUTHORITY)% %UPSTREAM_CLUSTER% %DOWNSTREAM_LOCAL_ADDRESS%",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -249,7 +297,8 @@ func TestReroutedRequestKeepsCalledService(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if want := "[cart:80 cart:80 cart:80 cart:80 cart:80 stock:80 :8080]"; fmt.Sprint(got) != want || r.Stats.ReroutedRequests != 3 {
+	if want := "[cart:80 cart:80 cart:80 cart:80 cart:80 stock:80 :8080]"; fmt.Sprint(got) != want ||
+		r.Stats.ReroutedRequests != 3 {
 		t.Errorf("%v, %d routed; want %s", got, r.Stats.ReroutedRequests, want)
 	}
 }

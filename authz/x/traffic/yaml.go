@@ -72,12 +72,14 @@ const maxRareListed = 20
 func (p *Policy) writeYAML(b *strings.Builder) {
 	if p.WaypointIdentity != "" {
 		fmt.Fprintf(b, "---\n# Restricts direct access to the pods of %s, which would bypass the waypoint.\n"+
-			"# Ingress gateways, sidecars and metrics scrapers connect directly. They are denied unless listed here.\n", p.For)
+			"# Ingress gateways, sidecars and metrics scrapers connect directly. They are denied unless listed here.\n",
+			p.For)
 	} else {
 		fmt.Fprintf(b, "---\n# Generated from %s to %s.\n", formatRequestCount(p.RequestCount), p.For)
 	}
 	if p.PodsUnprotected {
-		b.WriteString("# Clients can still call the pods directly. Pass the Service with -f to also get a policy for the pods.\n")
+		b.WriteString(
+			"# Clients can still call the pods directly. Pass the Service with -f to also get a policy for the pods.\n")
 	}
 	for i, e := range p.RareAllowed {
 		if i == 0 {
@@ -113,9 +115,11 @@ metadata:
 		}
 	} else if p.SelectsPods {
 		fmt.Fprintf(b, "  selector: # the log is from the pods' own proxies, which ignore targetRefs\n"+
-			"    matchLabels:\n      app: %s # assumed label; compare it with the Service's selector\n", yamlScalar(p.Service.Name))
+			"    matchLabels:\n      app: %s # assumed label; compare it with the Service's selector\n",
+			yamlScalar(p.Service.Name))
 	} else {
-		fmt.Fprintf(b, "  targetRefs:\n  - kind: %s\n    group: %s\n    name: %s\n", p.Service.Kind, yamlScalar(p.Service.Group), yamlScalar(p.Service.Name))
+		fmt.Fprintf(b, "  targetRefs:\n  - kind: %s\n    group: %s\n    name: %s\n", p.Service.Kind,
+			yamlScalar(p.Service.Group), yamlScalar(p.Service.Name))
 	}
 	if len(p.Rules) == 0 {
 		b.WriteString("  rules: [] # no request was frequent enough, so this policy denies everything\n")
@@ -151,7 +155,8 @@ func (p *Policy) annotationsYAML() string {
 		rules, reasons = append(rules, "selector-behind-waypoint"), append(reasons, "these clients bypass the waypoint")
 	}
 	if len(rules) > 0 {
-		text += fmt.Sprintf("    %s: %s # %s\n", lint.DisableAnnotation, strings.Join(rules, ","), strings.Join(reasons, "; "))
+		text += fmt.Sprintf("    %s: %s # %s\n", lint.DisableAnnotation, strings.Join(rules, ","),
+			strings.Join(reasons, "; "))
 	}
 	if text == "" {
 		return ""
@@ -219,7 +224,8 @@ func yamlScalars(all []string) []string {
 func yamlScalar(s string) string {
 	plain := s != "" && (s[0] == '/' || s[0] >= 'a' && s[0] <= 'z' || s[0] >= 'A' && s[0] <= 'Z')
 	for _, c := range s {
-		plain = plain && (c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("/-._~", c))
+		plain = plain &&
+			(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("/-._~", c))
 	}
 	switch strings.ToLower(s) {
 	case "y", "n", "yes", "no", "on", "off", "true", "false", "null":

@@ -64,7 +64,9 @@ func (r *Reader) readZtunnelConnection(field func(string) string, each func(*Ent
 	default:
 		return 0
 	}
-	e := Entry{loggedAtPods: true, protocolUnknown: true, WasDenied: strings.Contains(field("error"), "policy rejection")}
+	e := Entry{
+		loggedAtPods: true, protocolUnknown: true, WasDenied: strings.Contains(field("error"), "policy rejection"),
+	}
 	e.setField(fieldIdentity, field("src.identity"))
 	e.setField(fieldDirectRemoteAddr, field("src.addr"))
 	to := field("dst.hbone_addr")

@@ -16,7 +16,8 @@ func BenchmarkGenerateThousandPolicies(b *testing.B) {
 		if i%3 == 0 {
 			action = "DENY"
 		}
-		specs = append(specs, fmt.Sprintf(`{action: %s, rules: [{from: [{source: {principals: [cluster.local/ns/n%d/sa/a%d]}}], to: [{operation: {methods: [GET], paths: ["/p%d/*", /q%d]}}]}]}`, action, i%50, i, i, i))
+		specs = append(specs,
+			fmt.Sprintf(`{action: %s, rules: [{from: [{source: {principals: [cluster.local/ns/n%d/sa/a%d]}}], to: [{operation: {methods: [GET], paths: ["/p%d/*", /q%d]}}]}]}`, action, i%50, i, i, i))
 	}
 	p := parsePolicies(b, specs...)
 	for b.Loop() {

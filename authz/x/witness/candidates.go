@@ -49,7 +49,8 @@ func candidateValues(d dnf.Dimension, tests []dnf.Constraint, trustDomain string
 			if strings.HasPrefix(v.text, "[") && strings.HasSuffix(v.text, "]") { // of metadata: an element of a list
 				v.text = strings.Trim(v.text, "[]")
 			}
-			out = append(out, v, candidate{structured: []any{v.text}}, candidate{structured: []any{unrelatedValue, v.text}})
+			out = append(out, v, candidate{structured: []any{v.text}},
+				candidate{structured: []any{unrelatedValue, v.text}})
 		}
 		out = append(out, candidate{text: unrelatedValue}, candidate{absent: true})
 	default:

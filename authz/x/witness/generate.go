@@ -113,7 +113,8 @@ func (s *search) contextQueries(p *compiledAlternative, base query.Query) []quer
 			continue
 		}
 		if both, ok := s.queryMatchingAll(p, o); ok {
-			alone, clear := s.avoidMatches(both, []*compiledAlternative{p, o}, func(o *compiledAlternative) bool { return !o.isAllow() })
+			alone, clear := s.avoidMatches(both, []*compiledAlternative{p, o},
+				func(o *compiledAlternative) bool { return !o.isAllow() })
 			add(alone, clear)
 			add(both, !clear)
 		}
@@ -127,7 +128,9 @@ func (p *compiledAlternative) isAllow() bool {
 
 // avoid changes a query so that no part of those against matches it while those kept go on matching. It gives up after a
 // few rounds: each change may bring in another part.
-func (s *search) avoidMatches(q query.Query, keep []*compiledAlternative, against func(*compiledAlternative) bool) (query.Query, bool) {
+func (s *search) avoidMatches(
+	q query.Query, keep []*compiledAlternative, against func(*compiledAlternative) bool,
+) (query.Query, bool) {
 	for range 3 {
 		clear := true
 		r, err := q.Request(s.options.PathOptions)
@@ -244,7 +247,8 @@ func (s *search) addPairQueries() {
 			if !ok {
 				continue
 			}
-			if alone, clear := s.avoidMatches(both, []*compiledAlternative{p, o}, func(o *compiledAlternative) bool { return !o.isAllow() }); clear {
+			if alone, clear := s.avoidMatches(both, []*compiledAlternative{p, o},
+				func(o *compiledAlternative) bool { return !o.isAllow() }); clear {
 				both = alone
 			}
 			if !s.addQuery(both) {

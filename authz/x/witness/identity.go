@@ -74,9 +74,11 @@ func identityCandidates(tests []dnf.Constraint, trustDomain string) []candidate 
 		out = append(out, stringCandidates(nearMisses(p)...)...)
 	}
 	for _, n := range namespaces {
-		out = append(out, stringCandidates(identity{trustDomain, n + "x", unrelatedAccount}.String(), identity{trustDomain, "x" + n, unrelatedAccount}.String())...)
+		out = append(out, stringCandidates(identity{trustDomain, n + "x", unrelatedAccount}.String(),
+			identity{trustDomain, "x" + n, unrelatedAccount}.String())...)
 	}
-	out = append(out, stringCandidates(identity{unrelatedValue + ".example", unrelatedName, unrelatedAccount}.String())...)
+	out = append(out,
+		stringCandidates(identity{unrelatedValue + ".example", unrelatedName, unrelatedAccount}.String())...)
 	return append(out, candidate{absent: true}) // no identity
 }
 
@@ -103,7 +105,10 @@ func matchingPrincipals(c, trustDomain string) []string {
 		return []string{identity{trustDomain, unrelatedName, unrelatedAccount}.String()}
 	case strings.HasPrefix(c, "*"):
 		rest := strings.TrimPrefix(c[1:], "/")
-		for _, head := range []string{"", trustDomain + "/", trustDomain + "/ns/" + unrelatedName + "/", trustDomain + "/ns/" + unrelatedName + "/sa/"} {
+		for _, head := range []string{
+			"", trustDomain + "/", trustDomain + "/ns/" + unrelatedName + "/",
+			trustDomain + "/ns/" + unrelatedName + "/sa/",
+		} {
 			if _, ok := parseIdentity(head + rest); ok {
 				return []string{head + rest}
 			}
@@ -111,7 +116,11 @@ func matchingPrincipals(c, trustDomain string) []string {
 		return []string{trustDomain + c[1:]}
 	case strings.HasSuffix(c, "*"):
 		head := c[:len(c)-1]
-		for _, tail := range []string{"", "x", "/sa/" + unrelatedAccount, "sa/" + unrelatedAccount, unrelatedAccount, "/ns/" + unrelatedName + "/sa/" + unrelatedAccount, "ns/" + unrelatedName + "/sa/" + unrelatedAccount, unrelatedName + "/sa/" + unrelatedAccount} {
+		for _, tail := range []string{
+			"", "x", "/sa/" + unrelatedAccount, "sa/" + unrelatedAccount, unrelatedAccount,
+			"/ns/" + unrelatedName + "/sa/" + unrelatedAccount, "ns/" + unrelatedName + "/sa/" + unrelatedAccount,
+			unrelatedName + "/sa/" + unrelatedAccount,
+		} {
 			if _, ok := parseIdentity(head + tail); ok {
 				return []string{head + tail}
 			}

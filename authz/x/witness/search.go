@@ -199,7 +199,9 @@ func (s *search) candidates(d dnf.Dimension, tests []dnf.Constraint) []candidate
 	if d.Kind != dnf.Token || s.options.Issuers == nil {
 		return values
 	}
-	return slices.DeleteFunc(values, func(v candidate) bool { return !v.absent && !slices.Contains(s.options.Issuers, v.token.issuer) })
+	return slices.DeleteFunc(values, func(v candidate) bool {
+		return !v.absent && !slices.Contains(s.options.Issuers, v.token.issuer)
+	})
 }
 
 // passes reports whether a value of one dimension passes a matcher that asks about this dimension alone.
@@ -235,7 +237,8 @@ func (p *compiledAlternative) matcherFor(d dnf.Dimension) *dimensionMatcher {
 
 // add keeps a query unless it is known or cannot be sent, and reports whether there is room for more.
 func (s *search) addQuery(q query.Query) bool {
-	if s.attemptCount++; len(s.result.Queries) >= s.options.Limit || s.attemptCount > maxAttemptsFactor*s.options.Limit {
+	if s.attemptCount++; len(s.result.Queries) >= s.options.Limit ||
+		s.attemptCount > maxAttemptsFactor*s.options.Limit {
 		s.result.Coverage.Truncated = true
 		return false
 	}

@@ -67,7 +67,9 @@ func setDimension(q *query.Query, d dnf.Dimension, v candidate) {
 	case dnf.DestinationIP:
 		q.DestinationIP, _ = netip.ParseAddr(v.text)
 	case dnf.Header:
-		q.Headers = slices.DeleteFunc(slices.Clone(q.Headers), func(h query.Header) bool { return strings.EqualFold(h.Name, d.Name) })
+		q.Headers = slices.DeleteFunc(slices.Clone(q.Headers), func(h query.Header) bool {
+			return strings.EqualFold(h.Name, d.Name)
+		})
 		if !v.absent {
 			q.Headers = append(q.Headers, query.Header{Name: d.Name, Value: v.text})
 		}

@@ -105,8 +105,10 @@ func TestEveryClauseKindIsCovered(t *testing.T) {
 
 // A contradiction is named, and so is what a TCP port does not have.
 func TestUnmatchableAlternativesAreListed(t *testing.T) {
-	p := parsePolicies(t, `rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)
-	if got := mustGenerate(t, p, witness.Options{}).Coverage.Unmatched; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
+	p := parsePolicies(t,
+		`rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)
+	if got := mustGenerate(t, p,
+		witness.Options{}).Coverage.Unmatched; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
 		t.Error(got)
 	}
 	p = parsePolicies(t, `rules: [{to: [{operation: {methods: [GET]}}]}, {to: [{operation: {ports: ["90"]}}]}]`)
@@ -142,24 +144,78 @@ func TestWitnessesDetectPolicyChanges(t *testing.T) {
 		`{rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/web]}}], to: [{operation: {methods: [GET], paths: ["/cart/*"]}}]}]}`,
 	}
 	for _, c := range []struct{ name, before, after string }{
-		{"a method more", `rules: [{to: [{operation: {methods: [PUT]}}]}]`, `rules: [{to: [{operation: {methods: [PUT, POST]}}]}]`},
-		{"a prefix wider", `rules: [{to: [{operation: {paths: ["/a/b*"]}}]}]`, `rules: [{to: [{operation: {paths: ["/a*"]}}]}]`},
-		{"exact to prefix", `rules: [{to: [{operation: {paths: ["/a"]}}]}]`, `rules: [{to: [{operation: {paths: ["/a*"]}}]}]`},
-		{"another account", `rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/a]}}]}]`, `rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/b]}}]}]`},
-		{"a namespace to an account", `rules: [{from: [{source: {namespaces: [x]}}]}]`, `rules: [{from: [{source: {principals: [cluster.local/ns/x/sa/a]}}]}]`},
-		{"a range halved", `rules: [{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}]`, `rules: [{from: [{source: {ipBlocks: [10.0.0.0/9]}}]}]`},
-		{"a range of IPv6 narrowed", `rules: [{from: [{source: {remoteIpBlocks: ["2001:db8::/32"]}}]}]`, `rules: [{from: [{source: {remoteIpBlocks: ["2001:db8::/33"]}}]}]`},
-		{"a DENY wider", `{action: DENY, rules: [{to: [{operation: {paths: ["/cart/x"]}}]}]}`, `{action: DENY, rules: [{to: [{operation: {paths: ["/cart/x*"]}}]}]}`},
-		{"a DENY with one method less", `{action: DENY, rules: [{to: [{operation: {methods: [GET, PUT]}}]}]}`, `{action: DENY, rules: [{to: [{operation: {methods: [PUT]}}]}]}`},
-		{"an exception", `rules: [{to: [{operation: {paths: ["/a/*"]}}]}]`, `rules: [{to: [{operation: {paths: ["/a/*"], notPaths: ["/a/secret"]}}]}]`},
-		{"a port", `rules: [{to: [{operation: {ports: ["8080"]}}]}]`, `rules: [{to: [{operation: {ports: ["8081"]}}]}]`},
-		{"the host's port", `rules: [{to: [{operation: {hosts: [h]}}]}]`, `rules: [{to: [{operation: {hosts: [h, "h:*"]}}]}]`},
-		{"a condition on a header", `rules: [{to: [{operation: {methods: [PUT]}}]}]`, `rules: [{to: [{operation: {methods: [PUT]}}], when: [{key: "request.headers[x-a]", values: [b]}]}]`},
-		{"any token to one issuer's", `rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`, `rules: [{from: [{source: {requestPrincipals: ["me/*"]}}]}]`},
-		{"a claim", `rules: [{when: [{key: "request.auth.claims[groups]", values: [a, b]}]}]`, `rules: [{when: [{key: "request.auth.claims[groups]", values: [a]}]}]`},
-		{"AND to OR", `rules: [{from: [{source: {namespaces: [x]}}], to: [{operation: {methods: [PUT]}}]}]`, `rules: [{from: [{source: {namespaces: [x]}}]}, {to: [{operation: {methods: [PUT]}}]}]`},
-		{"a DENY less", `{action: DENY, rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/web]}}], to: [{operation: {paths: ["*.html"]}}]}]}`, `{action: DENY}`},
-		{"ALLOW to DENY", `rules: [{to: [{operation: {paths: [/cart/open]}}]}]`, `{action: DENY, rules: [{to: [{operation: {paths: [/cart/open]}}]}]}`},
+		{
+			"a method more", `rules: [{to: [{operation: {methods: [PUT]}}]}]`,
+			`rules: [{to: [{operation: {methods: [PUT, POST]}}]}]`,
+		},
+		{
+			"a prefix wider", `rules: [{to: [{operation: {paths: ["/a/b*"]}}]}]`,
+			`rules: [{to: [{operation: {paths: ["/a*"]}}]}]`,
+		},
+		{
+			"exact to prefix", `rules: [{to: [{operation: {paths: ["/a"]}}]}]`,
+			`rules: [{to: [{operation: {paths: ["/a*"]}}]}]`,
+		},
+		{
+			"another account", `rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/a]}}]}]`,
+			`rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/b]}}]}]`,
+		},
+		{
+			"a namespace to an account", `rules: [{from: [{source: {namespaces: [x]}}]}]`,
+			`rules: [{from: [{source: {principals: [cluster.local/ns/x/sa/a]}}]}]`,
+		},
+		{
+			"a range halved", `rules: [{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}]`,
+			`rules: [{from: [{source: {ipBlocks: [10.0.0.0/9]}}]}]`,
+		},
+		{
+			"a range of IPv6 narrowed", `rules: [{from: [{source: {remoteIpBlocks: ["2001:db8::/32"]}}]}]`,
+			`rules: [{from: [{source: {remoteIpBlocks: ["2001:db8::/33"]}}]}]`,
+		},
+		{
+			"a DENY wider", `{action: DENY, rules: [{to: [{operation: {paths: ["/cart/x"]}}]}]}`,
+			`{action: DENY, rules: [{to: [{operation: {paths: ["/cart/x*"]}}]}]}`,
+		},
+		{
+			"a DENY with one method less", `{action: DENY, rules: [{to: [{operation: {methods: [GET, PUT]}}]}]}`,
+			`{action: DENY, rules: [{to: [{operation: {methods: [PUT]}}]}]}`,
+		},
+		{
+			"an exception", `rules: [{to: [{operation: {paths: ["/a/*"]}}]}]`,
+			`rules: [{to: [{operation: {paths: ["/a/*"], notPaths: ["/a/secret"]}}]}]`,
+		},
+		{
+			"a port", `rules: [{to: [{operation: {ports: ["8080"]}}]}]`,
+			`rules: [{to: [{operation: {ports: ["8081"]}}]}]`,
+		},
+		{
+			"the host's port", `rules: [{to: [{operation: {hosts: [h]}}]}]`,
+			`rules: [{to: [{operation: {hosts: [h, "h:*"]}}]}]`,
+		},
+		{
+			"a condition on a header", `rules: [{to: [{operation: {methods: [PUT]}}]}]`,
+			`rules: [{to: [{operation: {methods: [PUT]}}], when: [{key: "request.headers[x-a]", values: [b]}]}]`,
+		},
+		{
+			"any token to one issuer's", `rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`,
+			`rules: [{from: [{source: {requestPrincipals: ["me/*"]}}]}]`,
+		},
+		{
+			"a claim", `rules: [{when: [{key: "request.auth.claims[groups]", values: [a, b]}]}]`,
+			`rules: [{when: [{key: "request.auth.claims[groups]", values: [a]}]}]`,
+		},
+		{
+			"AND to OR", `rules: [{from: [{source: {namespaces: [x]}}], to: [{operation: {methods: [PUT]}}]}]`,
+			`rules: [{from: [{source: {namespaces: [x]}}]}, {to: [{operation: {methods: [PUT]}}]}]`,
+		},
+		{
+			"a DENY less",
+			`{action: DENY, rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/web]}}], to: [{operation: {paths: ["*.html"]}}]}]}`, `{action: DENY}`,
+		},
+		{
+			"ALLOW to DENY", `rules: [{to: [{operation: {paths: [/cart/open]}}]}]`,
+			`{action: DENY, rules: [{to: [{operation: {paths: [/cart/open]}}]}]}`,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			before, after := parsePolicies(t, append(around, c.before)...), parsePolicies(t, append(around, c.after)...)

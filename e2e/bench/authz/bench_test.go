@@ -68,7 +68,9 @@ func BenchmarkTarget(b *testing.B) {
 				b.Fatal(err)
 			}
 			state := principalFilterState(c.r.Principal)
-			r := &authz.Request{HTTP: true, Method: c.r.Method, Path: c.r.Path, Authority: "shop:8080", FilterState: &state}
+			r := &authz.Request{
+				HTTP: true, Method: c.r.Method, Path: c.r.Path, Authority: "shop:8080", FilterState: &state,
+			}
 			runMeasured(b, func() {
 				if d := set.Decide(r); !d.Allowed {
 					b.Fatal(d)

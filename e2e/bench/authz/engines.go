@@ -61,7 +61,8 @@ func newCedar(rules []Rule) (Decider, error) {
 	set := cedar.NewPolicySet()
 	for _, r := range rules {
 		var p cedar.Policy
-		text := fmt.Sprintf(`permit (principal == Workload::%q, action == Action::%q, resource) when { context.path like %q };`,
+		text := fmt.Sprintf(
+			`permit (principal == Workload::%q, action == Action::%q, resource) when { context.path like %q };`,
 			r.Principal, r.Method, r.Prefix+"*")
 		if err := p.UnmarshalCedar([]byte(text)); err != nil {
 			return nil, fmt.Errorf("%s: %w", r.Name, err)
@@ -91,9 +92,12 @@ func newOPA(rules []Rule) (Decider, error) {
 	var module strings.Builder
 	module.WriteString("package mesh\n\ndefault allow := false\n")
 	for _, r := range rules {
-		fmt.Fprintf(&module, "\nallow if {\n\tinput.method == %q\n\tinput.principal == %q\n\tstartswith(input.path, %q)\n}\n", r.Method, r.Principal, r.Prefix)
+		fmt.Fprintf(&module,
+			"\nallow if {\n\tinput.method == %q\n\tinput.principal == %q\n\tstartswith(input.path, %q)\n}\n", r.Method,
+			r.Principal, r.Prefix)
 	}
-	query, err := rego.New(rego.Query("data.mesh.allow"), rego.Module("mesh.rego", module.String())).PrepareForEval(context.Background())
+	query, err := rego.New(rego.Query("data.mesh.allow"),
+		rego.Module("mesh.rego", module.String())).PrepareForEval(context.Background())
 	return opaEngine{query}, err
 }
 

@@ -87,16 +87,29 @@ func buildListener(n int) (any, error) {
 		}
 		filters = append(filters, typed("rbac", "envoy.extensions.filters.http.rbac.v3.RBAC", object{"rules": rules}))
 	}
-	filters = append(filters, typed("envoy.filters.http.router", "envoy.extensions.filters.http.router.v3.Router", object{}))
+	filters = append(filters,
+		typed("envoy.filters.http.router", "envoy.extensions.filters.http.router.v3.Router", object{}))
 	return object{
 		"name":    listenerName(n),
 		"address": object{"socket_address": object{"address": "127.0.0.1", "port_value": 0}},
-		"filter_chains": []object{{"filters": []object{typed("hcm", "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager", object{
-			"stat_prefix": listenerName(n), "http_filters": filters,
-			"route_config": object{"virtual_hosts": []object{{"name": "all", "domains": []string{"*"}, "routes": []object{{
-				"match": object{"prefix": "/"}, "direct_response": object{"status": http.StatusOK, "body": object{"inline_string": "ok"}},
-			}}}}},
-		})}}},
+		"filter_chains": []object{
+			{
+				"filters": []object{
+					typed("hcm", "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
+						object{
+							"stat_prefix": listenerName(n), "http_filters": filters,
+							"route_config": object{
+								"virtual_hosts": []object{{"name": "all", "domains": []string{"*"}, "routes": []object{{
+									"match": object{"prefix": "/"},
+									"direct_response": object{
+										"status": http.StatusOK, "body": object{"inline_string": "ok"},
+									},
+								}}}},
+							},
+						}),
+				},
+			},
+		},
 	}, nil
 }
 

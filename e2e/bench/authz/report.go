@@ -49,13 +49,17 @@ type Target struct {
 var Targets = []Target{
 	{"Decision with one GET-only policy", "Target/decide/set=get-only", cpuSecondsUnit, 50e-9, "< 50 ns"},
 	{"Allocations per decision with one policy", "Target/decide/set=get-only", "allocs/op", 0, "0"},
-	{"Decision with 10,000 policies of 10 exact-match rules", "Target/decide/set=exact-10000x10", cpuSecondsUnit, 1e-6, "< 1 µs"},
+	{
+		"Decision with 10,000 policies of 10 exact-match rules", "Target/decide/set=exact-10000x10",
+		cpuSecondsUnit, 1e-6, "< 1 µs",
+	},
 	{"Allocations per decision with 10,000 policies", "Target/decide/set=exact-10000x10", "allocs/op", 0, "0"},
 	{"Time to compile 10,000 policies", "Target/compile/set=exact-10000x10", "sec/op", 1, "< 1 s"},
 	{"Memory allocated to compile 10,000 policies", "Target/compile/set=exact-10000x10", "B/op", 200e6, "< 200 MB"},
 	{"Memory retained by 10,000 policies", "Target/compile/set=exact-10000x10", "heap-bytes", 200e6, "< 200 MB"},
 	{"Extra time per decision with 10,000 policies instead of 1",
-		"Engines/engine=gowaypoint/policies=10000-Engines/engine=gowaypoint/policies=1", cpuSecondsUnit, 1e-6, "at most 1 µs more"},
+		"Engines/engine=gowaypoint/policies=10000-Engines/engine=gowaypoint/policies=1", cpuSecondsUnit, 1e-6,
+		"at most 1 µs more"},
 }
 
 // Result is a target with what was measured.
@@ -163,13 +167,15 @@ Each policy matches on method, path prefix and principal, in the form that istio
 For the libraries, the table shows the CPU time of one decision. For Envoy, it shows the CPU time of a whole HTTP
 request with and without RBAC, and the difference. A number in parentheses is the ratio to gowaypoint.
 
-`, r.Command, r.Machine.CPUModel, r.Machine.CPUs, r.Machine.Kernel, r.Machine.GoVersion, r.Machine.EnvoyVersion, r.Machine.StartTime.Format(time.DateOnly), r.Machine.LoadAverage)
+`, r.Command, r.Machine.CPUModel, r.Machine.CPUs, r.Machine.Kernel, r.Machine.GoVersion, r.Machine.EnvoyVersion,
+		r.Machine.StartTime.Format(time.DateOnly), r.Machine.LoadAverage)
 	fmt.Fprint(&b, "| Engine |")
 	for _, n := range PolicyCounts {
 		fmt.Fprintf(&b, " %s |", formatPolicyCount(n))
 	}
 	fmt.Fprint(&b, "\n|---|"+strings.Repeat("---|", len(PolicyCounts))+"\n")
-	fmt.Fprintf(&b, "| Envoy, without RBAC |%s\n", strings.Repeat(" "+formatSeconds(r.envoySeconds(NoRBAC))+" |", len(PolicyCounts)))
+	fmt.Fprintf(&b, "| Envoy, without RBAC |%s\n",
+		strings.Repeat(" "+formatSeconds(r.envoySeconds(NoRBAC))+" |", len(PolicyCounts)))
 	ours := func(n int) float64 { return medians[engineBenchmarkName("gowaypoint", n)][cpuSecondsUnit] }
 	row := func(name string, of func(n int) float64) {
 		fmt.Fprintf(&b, "| %s |", name)
@@ -204,7 +210,9 @@ of which grow with the number of policies. For diff, one policy is changed. For 
 policy, half of them with a unique path. A time ratio of 10 means that the command scales linearly.
 
 %s`, folders)
-	b.WriteString("\n## Targets\n\nDecisions are measured in CPU time. Compilation and commands use the lower of wall-clock time and CPU time, to exclude other load on the machine.\n\n| Measurement | Target | Measured | Result |\n|---|---|---|---|\n")
+	b.WriteString("\n## Targets\n\nDecisions are measured in CPU time. Compilation and commands use the lower of " +
+		"wall-clock time and CPU time, to exclude other load on the machine.\n\n| Measurement | Target | Measured " +
+		"| Result |\n|---|---|---|---|\n")
 	for _, x := range results {
 		met := "met"
 		if !x.Met {
@@ -212,7 +220,9 @@ policy, half of them with a unique path. A time ratio of 10 means that the comma
 		}
 		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", x.Description, x.LimitLabel, formatValue(x.Measured, x.Unit), met)
 	}
-	fmt.Fprintf(&b, "\n## benchstat: this comparison\n\n```\n%s```\n\n## benchstat: packages authz and authz/rbac\n\n```\n%s```\n", r.EngineBenchstat, r.LibraryBenchstat)
+	fmt.Fprintf(&b,
+		"\n## benchstat: this comparison\n\n```\n%s```\n\n## benchstat: packages authz and authz/rbac\n\n```\n%s```\n",
+		r.EngineBenchstat, r.LibraryBenchstat)
 	_, err = io.WriteString(w, b.String())
 	return err
 }

@@ -11,7 +11,8 @@ import (
 func fakeBenchmarkOutput(decide string) []byte {
 	var b strings.Builder
 	line := func(name, cpu, rest string) {
-		fmt.Fprintf(&b, "Benchmark%s-2 \t 1000 \t 999999999 ns/op \t %s cpu-ns/op \t %s 0 B/op \t 0 allocs/op\n", name, cpu, rest)
+		fmt.Fprintf(&b, "Benchmark%s-2 \t 1000 \t 999999999 ns/op \t %s cpu-ns/op \t %s 0 B/op \t 0 allocs/op\n",
+			name, cpu, rest)
 	}
 	for range 3 {
 		for i, engine := range []string{"gowaypoint", "cedar-go", "OPA"} {
@@ -43,10 +44,12 @@ func fakeSubcommandRuns(lint time.Duration) map[int]map[string][]CommandUsage {
 func TestReport(t *testing.T) {
 	r := &Report{
 		SubcommandRuns: fakeSubcommandRuns(2 * time.Second),
-		EngineOutput:   fakeBenchmarkOutput("900"), EngineBenchstat: "own\n", LibraryBenchstat: "library\n", Command: "make bench-authz",
+		EngineOutput:   fakeBenchmarkOutput("900"), EngineBenchstat: "own\n", LibraryBenchstat: "library\n",
+		Command: "make bench-authz",
 		EnvoyCosts: map[int][]Cost{
 			NoRBAC: {{1000, 50 * time.Millisecond}}, 1: {{1000, 49 * time.Millisecond}},
-			1_000: {{1000, 150 * time.Millisecond}, {1000, 151 * time.Millisecond}, {1000, 999 * time.Millisecond}}, 10_000: {{10, 40 * time.Millisecond}},
+			1_000:  {{1000, 150 * time.Millisecond}, {1000, 151 * time.Millisecond}, {1000, 999 * time.Millisecond}},
+			10_000: {{10, 40 * time.Millisecond}},
 		},
 	}
 	results, err := r.Check()
@@ -90,7 +93,8 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 	for _, x := range results {
 		if !x.Met {
 			missed++
-			if x.Benchmark != "Target/decide/set=exact-10000x10" && x.Description != "`waypoint authz lint` with 2,000 policies" {
+			if x.Benchmark != "Target/decide/set=exact-10000x10" &&
+				x.Description != "`waypoint authz lint` with 2,000 policies" {
 				t.Errorf("%+v", x)
 			}
 		}

@@ -73,9 +73,13 @@ func ExactMatchRBAC(n int) (rules *rbacv3.RBAC, match Request) {
 	rules = &rbacv3.RBAC{Policies: make(map[string]*rbacv3.Policy, 10*n)}
 	for i := range n {
 		for j := range 10 {
-			match = Request{"GET", fmt.Sprintf("/service%d/item%d", i, j), fmt.Sprintf("spiffe://cluster.local/ns/ns%d/sa/client%d", i%100, i)}
+			match = Request{
+				"GET", fmt.Sprintf("/service%d/item%d", i, j),
+				fmt.Sprintf("spiffe://cluster.local/ns/ns%d/sa/client%d", i%100, i),
+			}
 			rules.Policies[fmt.Sprintf("ns[ns%d]-policy[p%05d]-rule[%d]", i%100, i, j)] = rbacPolicy(
-				headerPermission(":method", exactMatcher("GET")), pathPermission(exactMatcher(match.Path)), match.Principal)
+				headerPermission(":method", exactMatcher("GET")), pathPermission(exactMatcher(match.Path)),
+				match.Principal)
 		}
 	}
 	return rules, match
@@ -93,12 +97,15 @@ func GetOnlyRBAC() *rbacv3.RBAC {
 // policy nests as istiod's do.
 func rbacPolicy(method, path *rbacv3.Permission, principal string) *rbacv3.Policy {
 	peer := &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
-		Key: authz.PeerPrincipal, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: exactMatcher(principal)},
+		Key:     authz.PeerPrincipal,
+		Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: exactMatcher(principal)},
 	}}}
 	return &rbacv3.Policy{
 		Permissions: []*rbacv3.Permission{allOf(anyOf(method), anyOf(path))},
 		Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{
-			Ids: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: []*rbacv3.Principal{peer}}}}}}}}},
+			Ids: []*rbacv3.Principal{
+				{Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: []*rbacv3.Principal{peer}}}},
+			}}}}},
 	}
 }
 
@@ -117,7 +124,9 @@ func headerPermission(name string, m *matcherv3.StringMatcher) *rbacv3.Permissio
 }
 
 func pathPermission(m *matcherv3.StringMatcher) *rbacv3.Permission {
-	return &rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: m}}}}
+	return &rbacv3.Permission{
+		Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: m}}},
+	}
 }
 
 func exactMatcher(s string) *matcherv3.StringMatcher {

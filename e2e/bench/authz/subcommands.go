@@ -34,8 +34,14 @@ const lintMemoryLimit = 500e6
 
 // Verbs are those that read big folders.
 var Subcommands = []Subcommand{
-	{"check", []string{"DIR", "--for", dirService, "--source", dirClient, "--path", "/cart"}, [2]time.Duration{time.Second, 6 * time.Second}, 0},
-	{"explain", []string{"DIR", "--for", dirService, "--source", dirClient, "--path", "/cart"}, [2]time.Duration{time.Second, 6 * time.Second}, 0},
+	{
+		"check", []string{"DIR", "--for", dirService, "--source", dirClient, "--path", "/cart"},
+		[2]time.Duration{time.Second, 6 * time.Second}, 0,
+	},
+	{
+		"explain", []string{"DIR", "--for", dirService, "--source", dirClient, "--path", "/cart"},
+		[2]time.Duration{time.Second, 6 * time.Second}, 0,
+	},
 	{"test", []string{"-f", "DIR", "CASES"}, [2]time.Duration{time.Second, 6 * time.Second}, 0},
 	{"lint", []string{"DIR"}, [2]time.Duration{3 * time.Second, 30 * time.Second}, 1},
 	{"diff", []string{"DIR", "NEW"}, [2]time.Duration{2 * time.Second, 8 * time.Second}, 1},
@@ -59,13 +65,16 @@ type CommandUsage struct {
 }
 
 // MeasureFolder runs each verb with a folder of n policies some times.
-func MeasureSubcommands(ctx context.Context, waypoint string, n, rounds int) (runs map[string][]CommandUsage, err error) {
+func MeasureSubcommands(
+	ctx context.Context, waypoint string, n, rounds int,
+) (runs map[string][]CommandUsage, err error) {
 	dir, err := os.MkdirTemp("", "bench-authz-")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	placeholders := strings.NewReplacer("DIR", filepath.Join(dir, "old"), "NEW", filepath.Join(dir, "new"), "CASES", filepath.Join(dir, "cases.yaml"), "LOG", filepath.Join(dir, "access.log"))
+	placeholders := strings.NewReplacer("DIR", filepath.Join(dir, "old"), "NEW", filepath.Join(dir, "new"), "CASES",
+		filepath.Join(dir, "cases.yaml"), "LOG", filepath.Join(dir, "access.log"))
 	if err := errors.Join(
 		meshgen.Write(filepath.Join(dir, "old"), meshgen.Options{PolicyCount: n, Varied: true}),
 		meshgen.Write(filepath.Join(dir, "new"), meshgen.Options{PolicyCount: n, Varied: true, Changed: true}),
@@ -87,7 +96,8 @@ func MeasureSubcommands(ctx context.Context, waypoint string, n, rounds int) (ru
 			if err != nil {
 				return nil, err
 			}
-			fmt.Fprintf(os.Stderr, "waypoint authz %s, %d policies: %v, %v of processor time, %d MB\n", v.Name, n, run.Wall, run.CPU, run.PeakMemory/1e6)
+			fmt.Fprintf(os.Stderr, "waypoint authz %s, %d policies: %v, %v of processor time, %d MB\n", v.Name, n,
+				run.Wall, run.CPU, run.PeakMemory/1e6)
 			runs[v.Name] = append(runs[v.Name], run)
 		}
 	}
@@ -101,14 +111,17 @@ func largeManifests(n int) string {
 	for i := range 5 * n {
 		fmt.Fprintf(&b, "  key-%d: value\n", i)
 	}
-	const policy = "---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: %s, namespace: large}\nspec:\n  targetRefs: [{kind: Service, group: \"\", name: %[1]s}]\n  rules:\n"
+	const policy = "---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: %s, " +
+		"namespace: large}\nspec:\n  targetRefs: [{kind: Service, group: \"\", name: %[1]s}]\n  rules:\n"
 	fmt.Fprintf(&b, policy+"  - to:\n    - operation:\n        paths:\n", "paths")
 	for i := range n {
 		fmt.Fprintf(&b, "        - /items/%d/*\n", i)
 	}
 	fmt.Fprintf(&b, policy, "rules")
 	for i := range n / 10 {
-		fmt.Fprintf(&b, "  - from: [{source: {namespaces: [web]}}]\n    to: [{operation: {methods: [GET], paths: [/v1/items/%d]}}]\n", i)
+		fmt.Fprintf(&b,
+			"  - from: [{source: {namespaces: [web]}}]\n    to: [{operation: {methods: [GET], paths: "+
+				"[/v1/items/%d]}}]\n", i)
 	}
 	return b.String()
 }
@@ -121,7 +134,8 @@ func generateAccessLog(lines int) string {
 		if i%2 == 0 {
 			path = fmt.Sprintf("/scan/%x/page-%d", i*7919, i)
 		}
-		fmt.Fprintf(&b, `{"method":"GET","path":%q,"response_code":200,"upstream_cluster":"inbound-vip|80|http|web.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/edge/sa/gateway"}`+"\n", path)
+		fmt.Fprintf(&b,
+			`{"method":"GET","path":%q,"response_code":200,"upstream_cluster":"inbound-vip|80|http|web.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/edge/sa/gateway"}`+"\n", path)
 	}
 	return b.String()
 }
@@ -137,7 +151,8 @@ func (v *Subcommand) run(ctx context.Context, waypoint string, args []string) (C
 		return CommandUsage{}, err
 	}
 	if code := cmd.ProcessState.ExitCode(); code != v.ExitCode {
-		return CommandUsage{}, fmt.Errorf("%s: exit code %d, want %d\n%s", strings.Join(args, " "), code, v.ExitCode, out.Bytes()[:min(out.Len(), 2000)])
+		return CommandUsage{}, fmt.Errorf("%s: exit code %d, want %d\n%s", strings.Join(args, " "), code, v.ExitCode,
+			out.Bytes()[:min(out.Len(), 2000)])
 	}
 	usage, ok := cmd.ProcessState.SysUsage().(*syscall.Rusage)
 	if !ok {
@@ -167,7 +182,11 @@ func (r *Report) checkSubcommands() ([]Result, error) {
 			if err != nil {
 				return nil, err
 			}
-			t := Target{Description: fmt.Sprintf("`waypoint authz %s` with %s", v.Name, formatPolicyCount(n)), Benchmark: "authz " + v.Name, Unit: "sec/op", Limit: v.TimeLimits[i].Seconds(), LimitLabel: "< " + v.TimeLimits[i].String()}
+			t := Target{
+				Description: fmt.Sprintf("`waypoint authz %s` with %s", v.Name, formatPolicyCount(n)),
+				Benchmark:   "authz " + v.Name, Unit: "sec/op", Limit: v.TimeLimits[i].Seconds(),
+				LimitLabel: "< " + v.TimeLimits[i].String(),
+			}
 			out = append(out, Result{t, got, got <= t.Limit})
 		}
 	}
@@ -175,14 +194,18 @@ func (r *Report) checkSubcommands() ([]Result, error) {
 	for _, run := range r.SubcommandRuns[DirSizes[1]]["lint"] {
 		most = max(most, float64(run.PeakMemory))
 	}
-	t := Target{Description: "Memory of `waypoint authz lint` with 20,000 policies", Benchmark: "authz lint", Unit: "heap-bytes", Limit: lintMemoryLimit, LimitLabel: "< 500 MB"}
+	t := Target{
+		Description: "Memory of `waypoint authz lint` with 20,000 policies", Benchmark: "authz lint",
+		Unit: "heap-bytes", Limit: lintMemoryLimit, LimitLabel: "< 500 MB",
+	}
 	return append(out, Result{t, most, most <= t.Limit}), nil
 }
 
 // folderTable shows how time and memory grow.
 func (r *Report) subcommandTable() (string, error) {
 	var b strings.Builder
-	fmt.Fprintf(&b, "| `waypoint authz` | %s | %s | Time ratio | Memory |\n|---|---|---|---|---|\n", formatPolicyCount(DirSizes[0]), formatPolicyCount(DirSizes[1]))
+	fmt.Fprintf(&b, "| `waypoint authz` | %s | %s | Time ratio | Memory |\n|---|---|---|---|---|\n",
+		formatPolicyCount(DirSizes[0]), formatPolicyCount(DirSizes[1]))
 	for _, v := range Subcommands {
 		var took [2]float64
 		for i, n := range DirSizes {
@@ -192,7 +215,8 @@ func (r *Report) subcommandTable() (string, error) {
 			}
 		}
 		last := r.SubcommandRuns[DirSizes[1]][v.Name]
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", v.Name, formatSeconds(took[0]), formatSeconds(took[1]), formatRatio(took[1]/took[0]), formatValue(float64(last[len(last)-1].PeakMemory), "B/op"))
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", v.Name, formatSeconds(took[0]), formatSeconds(took[1]),
+			formatRatio(took[1]/took[0]), formatValue(float64(last[len(last)-1].PeakMemory), "B/op"))
 	}
 	return b.String(), nil
 }

@@ -37,7 +37,8 @@ const BodyLength = 500
 // refuses any number of them, and Envoy does send many in a burst before it has seen the SETTINGS.
 func H2Options() h2.Options {
 	return h2.Options{
-		MaxConcurrentStreams: 200, InitialWindow: 4 << 20, ConnWindow: 16 << 20, MaxFrameSize: 1 << 20, MaxHeaderListSize: 64 << 10,
+		MaxConcurrentStreams: 200, InitialWindow: 4 << 20, ConnWindow: 16 << 20, MaxFrameSize: 1 << 20,
+		MaxHeaderListSize: 64 << 10,
 		KeepaliveInterval: 10 * time.Second, Limits: h2.Limits{ResetBurst: 1 << 30},
 	}
 }

@@ -34,7 +34,8 @@ var (
 		[]hpack.HeaderField{{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"}},
 		[]hpack.HeaderField{{Name: "grpc-status", Value: "0"}, {Name: "grpc-message", Value: ""}})
 	getResponseHeaders = h2lite.EncodeHeaders([]hpack.HeaderField{
-		{Name: ":status", Value: "200"}, {Name: "content-type", Value: "text/plain"}, {Name: "content-length", Value: strconv.Itoa(BodyLength)}})
+		{Name: ":status", Value: "200"}, {Name: "content-type", Value: "text/plain"},
+		{Name: "content-length", Value: strconv.Itoa(BodyLength)}})
 	grpcBody = GRPCMessage(GRPCMessageSize)
 )
 

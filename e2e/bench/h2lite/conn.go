@@ -86,7 +86,10 @@ func NewServer(rw io.ReadWriter, read []byte) *Conn {
 }
 
 func newConn(rw io.ReadWriter) *Conn {
-	c := &Conn{rw: rw, readBuf: make([]byte, 2*(frameHeaderLen+maxFrameSize)), sendWindow: initialConnWindow, dec: hpack.NewDecoder(hpackTableSize, nil)}
+	c := &Conn{
+		rw: rw, readBuf: make([]byte, 2*(frameHeaderLen+maxFrameSize)), sendWindow: initialConnWindow,
+		dec: hpack.NewDecoder(hpackTableSize, nil),
+	}
 	c.dec.SetEmitFunc(func(f hpack.HeaderField) { c.fields = append(c.fields, f) })
 	return c
 }
@@ -98,7 +101,8 @@ func (c *Conn) queueSettings(settings ...uint32) {
 		p = binary.BigEndian.AppendUint32(p, settings[i+1])
 	}
 	c.writeBuf = appendFrame(c.writeBuf, frameSettings, 0, 0, p)
-	c.writeBuf = appendFrame(c.writeBuf, frameWindowUpdate, 0, 0, binary.BigEndian.AppendUint32(nil, connWindow-initialConnWindow))
+	c.writeBuf = appendFrame(c.writeBuf, frameWindowUpdate, 0, 0,
+		binary.BigEndian.AppendUint32(nil, connWindow-initialConnWindow))
 }
 
 func appendFrame(b []byte, typ, flags byte, stream uint32, p []byte) []byte {
@@ -210,14 +214,16 @@ func (c *Conn) handleFrames(h Handler) error {
 		if len(b) < frameHeaderLen+n {
 			break
 		}
-		if err := c.handleFrame(h, b[3], b[4], binary.BigEndian.Uint32(b[5:])&(1<<31-1), b[frameHeaderLen:frameHeaderLen+n]); err != nil {
+		if err := c.handleFrame(h, b[3], b[4], binary.BigEndian.Uint32(b[5:])&(1<<31-1),
+			b[frameHeaderLen:frameHeaderLen+n]); err != nil {
 			return err
 		}
 		b = b[frameHeaderLen+n:]
 	}
 	c.readLen = copy(c.readBuf, b)
 	if c.unackedBytes >= windowUpdateThreshold {
-		c.writeBuf = appendFrame(c.writeBuf, frameWindowUpdate, 0, 0, binary.BigEndian.AppendUint32(nil, c.unackedBytes))
+		c.writeBuf = appendFrame(c.writeBuf, frameWindowUpdate, 0, 0,
+			binary.BigEndian.AppendUint32(nil, c.unackedBytes))
 		c.unackedBytes = 0
 	}
 	return nil

@@ -81,16 +81,19 @@ func TestClientAgainstXNet(t *testing.T) {
 	go (&http2.Server{}).ServeConn(server, &http2.ServeConnOpts{
 		Context: context.Background(), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body) // what came shows
-			if string(body) != "ping" || r.URL.Path != "/x" || r.Host != "service" || r.Header.Get("X-Long") != "some value" {
+			if string(body) != "ping" || r.URL.Path != "/x" || r.Host != "service" ||
+				r.Header.Get("X-Long") != "some value" {
 				w.WriteHeader(http.StatusBadRequest)
 			}
 			_, _ = w.Write(bytes.Repeat([]byte("x"), size))
 		}),
 	})
-	k := &collectingClient{t: t, c: h2lite.NewClient(client), remaining: requests, stream: ^uint32(0), headers: h2lite.EncodeHeaders([]hpack.HeaderField{
-		{Name: ":method", Value: "POST"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: "/x"}, {Name: ":authority", Value: "service"},
-		{Name: "x-long", Value: "some value"},
-	})}
+	k := &collectingClient{t: t, c: h2lite.NewClient(client), remaining: requests, stream: ^uint32(0),
+		headers: h2lite.EncodeHeaders([]hpack.HeaderField{
+			{Name: ":method", Value: "POST"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: "/x"},
+			{Name: ":authority", Value: "service"},
+			{Name: "x-long", Value: "some value"},
+		})}
 	k.sendNext()
 	for k.remaining >= 0 {
 		if err := k.c.Step(k); err != nil {
@@ -140,9 +143,10 @@ func (a *grpcStyleServer) reply(stream uint32) {
 // for all of them.
 func TestServerAgainstXNet(t *testing.T) {
 	client, server := tcpPair(t)
-	a := &grpcStyleServer{c: h2lite.NewServer(server, nil), body: bytes.Repeat([]byte("y"), 9000), headers: h2lite.EncodeHeaders(
-		[]hpack.HeaderField{{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"}},
-		[]hpack.HeaderField{{Name: "grpc-status", Value: "0"}})}
+	a := &grpcStyleServer{c: h2lite.NewServer(server, nil), body: bytes.Repeat([]byte("y"), 9000),
+		headers: h2lite.EncodeHeaders(
+			[]hpack.HeaderField{{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"}},
+			[]hpack.HeaderField{{Name: "grpc-status", Value: "0"}})}
 	go func() {
 		for a.c.Step(a) == nil { //nolint:revive // ends with the connection
 		}
@@ -164,7 +168,8 @@ func TestServerAgainstXNet(t *testing.T) {
 }
 
 func checkRoundTrip(cc *http2.ClientConn, size int) error {
-	req, err := http.NewRequest(http.MethodPost, "http://service/x", bytes.NewReader(make([]byte, 100))) //nolint:noctx // the connection has a deadline
+	req, err := http.NewRequest(http.MethodPost, "http://service/x",
+		bytes.NewReader(make([]byte, 100))) //nolint:noctx // the connection has a deadline
 	if err != nil {
 		return err
 	}

@@ -90,7 +90,9 @@ func (c *Conn) Close() {
 // Tunnel opens a tunnel, with the headers that ztunnel sends with CONNECT.
 func (c *Conn) OpenTunnel() (*Tunnel, error) {
 	fields := [][2]string{
-		{"baggage", "k8s.cluster.name=Kubernetes,k8s.namespace.name=default,k8s.deployment.name=client,service.name=client,service.version=v1"},
+		{
+			"baggage", "k8s.cluster.name=Kubernetes,k8s.namespace.name=default,k8s.deployment.name=client,service.name=client,service.version=v1",
+		},
 		{"forwarded", `for="10.244.0.9:41234";host=` + c.target.Host},
 		{"traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00"},
 	}
@@ -159,8 +161,12 @@ func (t Target) DeniedGet(path string) *Request {
 
 // Upload is a POST with so many bytes, which must be answered as usual.
 func (t Target) Upload(size int64) *Request {
-	head := fmt.Sprintf("POST /upload HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: */*\r\ncontent-length: %d\r\n\r\n", t.Host, size)
-	return &Request{Raw: append([]byte(head), bytes.Repeat([]byte("u"), int(size))...), WantStatus: 200, WantLength: backend.BodyLength}
+	head := fmt.Sprintf("POST /upload HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: "+
+		"*/*\r\ncontent-length: %d\r\n\r\n", t.Host, size)
+	return &Request{
+		Raw: append([]byte(head), bytes.Repeat([]byte("u"), int(size))...), WantStatus: 200,
+		WantLength: backend.BodyLength,
+	}
 }
 
 // AddField adds a field, "name: value", to the request's head.
@@ -174,7 +180,8 @@ func (t Target) newRequest(method, path string, status int, length int64, body [
 		length0 = "content-length: 0\r\n"
 	}
 	return &Request{
-		Raw:        fmt.Appendf(nil, "%s %s HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: */*\r\n%s\r\n", method, path, t.Host, length0),
+		Raw: fmt.Appendf(nil, "%s %s HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: */*\r\n%s\r\n", method,
+			path, t.Host, length0),
 		WantStatus: status, WantLength: length, WantBody: body,
 	}
 }
@@ -228,7 +235,8 @@ func (t *Tunnel) sendAndReadHeaders(r *Request) (first []byte, err error) {
 		return nil, err
 	}
 	if status != r.WantStatus || length != r.WantLength {
-		return nil, fmt.Errorf("answer %d with %d bytes, want %d with %d: %q", status, length, r.WantStatus, r.WantLength, t.buf[:have])
+		return nil, fmt.Errorf("answer %d with %d bytes, want %d with %d: %q", status, length, r.WantStatus,
+			r.WantLength, t.buf[:have])
 	}
 	return t.buf[end+len(crlfcrlf) : have], nil
 }
@@ -342,7 +350,8 @@ func parseResponseHeader(h []byte) (status int, length int64, err error) {
 	}
 	for len(rest) > 0 {
 		line, rest, _ = bytes.Cut(rest, crlfcrlf[:2])
-		if len(line) > len(contentLengthPrefix) && bytes.EqualFold(line[:len(contentLengthPrefix)], contentLengthPrefix) {
+		if len(line) > len(contentLengthPrefix) &&
+			bytes.EqualFold(line[:len(contentLengthPrefix)], contentLengthPrefix) {
 			length, err = strconv.ParseInt(string(bytes.TrimSpace(line[len(contentLengthPrefix):])), 10, 64)
 			return status, length, err
 		}

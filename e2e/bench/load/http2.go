@@ -27,12 +27,17 @@ type HTTP2Request struct {
 
 // HTTP2Get is [Target.Get] in HTTP/2.
 func (t Target) HTTP2Get(path string, length int) *HTTP2Request {
-	return &HTTP2Request{Name: "GET " + path, Headers: t.encodeHeaders("GET", path), WantStatus: "200", WantLength: length}
+	return &HTTP2Request{
+		Name: "GET " + path, Headers: t.encodeHeaders("GET", path), WantStatus: "200", WantLength: length,
+	}
 }
 
 // HTTP2Refused is [Target.Refused] in HTTP/2.
 func (t Target) HTTP2Denied(method, path string) *HTTP2Request {
-	return &HTTP2Request{Name: method + " " + path, Headers: t.encodeHeaders(method, path), WantStatus: "403", WantLength: len(deniedBody)}
+	return &HTTP2Request{
+		Name: method + " " + path, Headers: t.encodeHeaders(method, path), WantStatus: "403",
+		WantLength: len(deniedBody),
+	}
 }
 
 // Unary is a gRPC call of a method with a message of so many bytes, the prefix not included.
@@ -44,11 +49,14 @@ func (t Target) UnaryCall(method string, sent, received int) *HTTP2Request {
 }
 
 // grpcFields are what a gRPC client adds.
-var grpcHeaders = []hpack.HeaderField{{Name: "content-type", Value: "application/grpc"}, {Name: "te", Value: "trailers"}}
+var grpcHeaders = []hpack.HeaderField{
+	{Name: "content-type", Value: "application/grpc"}, {Name: "te", Value: "trailers"},
+}
 
 func (t Target) encodeHeaders(method, path string, more ...hpack.HeaderField) *h2lite.HeaderBlocks {
 	return h2lite.EncodeHeaders(append([]hpack.HeaderField{
-		{Name: ":method", Value: method}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: path}, {Name: ":authority", Value: t.Host},
+		{Name: ":method", Value: method}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: path},
+		{Name: ":authority", Value: t.Host},
 		{Name: "user-agent", Value: "bench"},
 	}, more...))
 }
@@ -73,7 +81,9 @@ type streamState struct {
 
 // HTTP2 begins an HTTP/2 connection with prior knowledge in a new tunnel.
 func (t *Tunnel) StartHTTP2() *HTTP2Conn {
-	return &HTTP2Conn{Conn: h2lite.NewClient(t.stream), tunnel: t, nextStreamID: 1, openStreams: map[uint32]*streamState{}}
+	return &HTTP2Conn{
+		Conn: h2lite.NewClient(t.stream), tunnel: t, nextStreamID: 1, openStreams: map[uint32]*streamState{},
+	}
 }
 
 // Close ends the tunnel after the last answer, and waits for the proxy to end it too, which may say goodbye before.
@@ -149,8 +159,10 @@ func (c *HTTP2Conn) OnData(stream uint32, p []byte, end bool) error {
 func (c *HTTP2Conn) finishStream(stream uint32, e *streamState) error {
 	m := c.request
 	if e.status != m.WantStatus || e.length != m.WantLength || e.grpcStatus != m.WantGRPCStatus {
-		return errors.New("answer " + e.status + " with " + strconv.Itoa(e.length) + " bytes and grpc-status " + strconv.Quote(e.grpcStatus) +
-			", want " + m.WantStatus + " with " + strconv.Itoa(m.WantLength) + " and " + strconv.Quote(m.WantGRPCStatus))
+		return errors.New("answer " + e.status + " with " + strconv.Itoa(e.length) + " bytes and grpc-status " +
+			strconv.Quote(e.grpcStatus) +
+			", want " + m.WantStatus + " with " + strconv.Itoa(m.WantLength) + " and " +
+			strconv.Quote(m.WantGRPCStatus))
 	}
 	delete(c.openStreams, stream)
 	c.onDone(e)

@@ -85,7 +85,8 @@ const chunkSize = 64 << 10
 // carry takes one direction. It reads no faster than the rate, so that what is under way is what a link of that length holds.
 func (l *Link) relay(to, from net.Conn) {
 	chunksInFlight := int(l.Rate*l.Delay.Seconds())/chunkSize*2 + 16
-	inFlight, free := make(chan delayedChunk, chunksInFlight*8), sync.Pool{New: func() any { return new([chunkSize]byte) }}
+	inFlight, free := make(chan delayedChunk, chunksInFlight*8),
+		sync.Pool{New: func() any { return new([chunkSize]byte) }}
 	l.running.Go(func() {
 		for p := range inFlight {
 			time.Sleep(time.Until(p.due))

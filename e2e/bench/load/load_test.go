@@ -32,7 +32,9 @@ func startBackend(t *testing.T) (load.Target, *backend.Server) {
 		t.Fatal(err)
 	}
 	t.Cleanup(b.Close)
-	return load.Target{Addr: b.Addr(), TLS: client.TLSConfig(pod.SPIFFE), Authority: "127.0.0.2:8080", Host: "helloworld"}, b
+	return load.Target{
+		Addr: b.Addr(), TLS: client.TLSConfig(pod.SPIFFE), Authority: "127.0.0.2:8080", Host: "helloworld",
+	}, b
 }
 
 func dialTunnels(t *testing.T, target load.Target, conns, each int) ([]*load.Conn, []*load.Tunnel) {
@@ -55,7 +57,8 @@ func TestClosedLoopCountMatchesBackend(t *testing.T) {
 	target, b := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 2, 10)
 	before := b.Requests()
-	r, err := load.RunClosedLoop(context.Background(), tunnels, target.Get("/", backend.BodyLength), load.Window{Duration: 300 * time.Millisecond})
+	r, err := load.RunClosedLoop(context.Background(), tunnels, target.Get("/", backend.BodyLength),
+		load.Window{Duration: 300 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +94,8 @@ func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
 	slow := target.Get("/bytes/20000", 20000)
 	slow.ReadRate = 100_000 // 200 ms for each answer, four times the distance of requests
 	// After the warm-up each answer is one that has waited, however few of them a busy machine gives.
-	r, err := load.RunOpenLoop(context.Background(), tunnels, slow, 20, load.Window{Warmup: 1200 * time.Millisecond, Duration: 2 * time.Second})
+	r, err := load.RunOpenLoop(context.Background(), tunnels, slow, 20,
+		load.Window{Warmup: 1200 * time.Millisecond, Duration: 2 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +107,8 @@ func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
 func TestChurnOpensATunnelForEachRequest(t *testing.T) {
 	target, b := startBackend(t)
 	conns, _ := dialTunnels(t, target, 1, 0)
-	r, err := load.RunTunnelChurn(context.Background(), conns, 10, target.Get("/", backend.BodyLength), load.Window{Duration: 200 * time.Millisecond})
+	r, err := load.RunTunnelChurn(context.Background(), conns, 10, target.Get("/", backend.BodyLength),
+		load.Window{Duration: 200 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,7 +124,8 @@ func TestEchoLoop(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := load.RunEchoLoop(context.Background(), tunnels, backend.EchoMessage(), load.Window{Duration: 200 * time.Millisecond})
+	r, err := load.RunEchoLoop(context.Background(), tunnels, backend.EchoMessage(),
+		load.Window{Duration: 200 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +151,9 @@ func TestBackendRequiresHeader(t *testing.T) {
 func TestBackendReadsWholeUploads(t *testing.T) {
 	target, b := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 1, 1)
-	for _, r := range []*load.Request{target.Upload(0), target.Upload(1), target.Upload(3 << 20), target.Get("/", backend.BodyLength)} {
+	for _, r := range []*load.Request{
+		target.Upload(0), target.Upload(1), target.Upload(3 << 20), target.Get("/", backend.BodyLength),
+	} {
 		if err := tunnels[0].Do(r); err != nil {
 			t.Error(err)
 		}
@@ -157,19 +165,22 @@ func TestBackendReadsWholeUploads(t *testing.T) {
 
 func TestConnectionChurnDialsPerRequest(t *testing.T) {
 	target, b := startBackend(t)
-	r, err := load.RunConnectionChurn(context.Background(), target, 4, target.Get("/", backend.BodyLength), load.Window{Duration: 300 * time.Millisecond})
+	r, err := load.RunConnectionChurn(context.Background(), target, 4, target.Get("/", backend.BodyLength),
+		load.Window{Duration: 300 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if r.Requests == 0 || b.Connections() != b.Requests() || b.Tunnels() != b.Requests() {
-		t.Errorf("%d requests counted, %d served through %d tunnels on %d connections", r.Requests, b.Requests(), b.Tunnels(), b.Connections())
+		t.Errorf("%d requests counted, %d served through %d tunnels on %d connections", r.Requests, b.Requests(),
+			b.Tunnels(), b.Connections())
 	}
 }
 
 func TestRunOnceReadsWholeBodies(t *testing.T) {
 	target, _ := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 2, 2)
-	r, err := load.RunOnce(context.Background(), tunnels, target.Get("/bytes/3000000", 3_000_000), load.Window{Duration: 10 * time.Second})
+	r, err := load.RunOnce(context.Background(), tunnels, target.Get("/bytes/3000000", 3_000_000),
+		load.Window{Duration: 10 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -181,9 +192,11 @@ func TestRunOnceReadsWholeBodies(t *testing.T) {
 func TestWrongResponseFailsRun(t *testing.T) {
 	target, _ := startBackend(t)
 	for name, r := range map[string]*load.Request{
-		"length":  target.Get("/", 499),
-		"status":  {Raw: target.Get("/", 500).Raw, WantStatus: 403, WantLength: 500},
-		"content": {Raw: target.Get("/", 500).Raw, WantStatus: 200, WantLength: 500, WantBody: []byte("RBAC: access denied")},
+		"length": target.Get("/", 499),
+		"status": {Raw: target.Get("/", 500).Raw, WantStatus: 403, WantLength: 500},
+		"content": {
+			Raw: target.Get("/", 500).Raw, WantStatus: 200, WantLength: 500, WantBody: []byte("RBAC: access denied"),
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, tunnels := dialTunnels(t, target, 1, 1)
@@ -217,7 +230,8 @@ func TestStreamLoopCountMatchesBackend(t *testing.T) {
 	target, b := startBackend(t)
 	conns, _ := dialTunnels(t, target, 2, 0)
 	for _, m := range []*load.HTTP2Request{
-		target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize), target.HTTP2Get("/", backend.BodyLength),
+		target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize),
+		target.HTTP2Get("/", backend.BodyLength),
 	} {
 		t.Run(m.Name, func(t *testing.T) {
 			inners, err := load.OpenHTTP2Conns(context.Background(), conns, 2, m)
@@ -225,7 +239,8 @@ func TestStreamLoopCountMatchesBackend(t *testing.T) {
 				t.Fatal(err)
 			}
 			before := b.Requests()
-			r, err := load.RunStreamLoop(context.Background(), inners, 25, m, load.Window{Duration: 200 * time.Millisecond})
+			r, err := load.RunStreamLoop(context.Background(), inners, 25, m,
+				load.Window{Duration: 200 * time.Millisecond})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -247,7 +262,8 @@ func TestWrongHTTP2ResponseFailsRun(t *testing.T) {
 	status := target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
 	status.WantGRPCStatus = "7"
 	for _, m := range []*load.HTTP2Request{short, status, target.HTTP2Denied("GET", "/")} {
-		if _, err := load.OpenHTTP2Conns(context.Background(), conns, 1, m); err == nil || !strings.Contains(err.Error(), "answer 200") {
+		if _, err := load.OpenHTTP2Conns(context.Background(), conns, 1, m); err == nil ||
+			!strings.Contains(err.Error(), "answer 200") {
 			t.Errorf("error %v; want one about the answer", err)
 		}
 	}

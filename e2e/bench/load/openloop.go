@@ -75,7 +75,8 @@ func scheduleRequests(run *runState, queues []chan time.Time, rate int) error {
 		select {
 		case queues[i%len(queues)] <- due:
 		default:
-			return fmt.Errorf("a tunnel is %d requests behind at %d requests per second", cap(queues[i%len(queues)]), rate)
+			return fmt.Errorf("a tunnel is %d requests behind at %d requests per second",
+				cap(queues[i%len(queues)]), rate)
 		}
 	}
 	return nil

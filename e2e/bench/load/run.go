@@ -101,7 +101,8 @@ func (r *runState) runPhases(ctx context.Context, w Window) (*Result, error) {
 	if w.OnEnd != nil {
 		w.OnEnd()
 	}
-	return &Result{Requests: r.latency.Count(), Elapsed: elapsed, Latency: &r.latency, ScheduleDelay: &r.scheduleDelay}, errors.Join(err, r.waitForWorkers())
+	return &Result{Requests: r.latency.Count(), Elapsed: elapsed, Latency: &r.latency, ScheduleDelay: &r.scheduleDelay},
+		errors.Join(err, r.waitForWorkers())
 }
 
 func (r *runState) wait(ctx context.Context, d time.Duration) error {

@@ -72,7 +72,8 @@ func (k Wrk) runFor(ctx context.Context, script string, length time.Duration) (*
 	seconds := max(int((length+time.Second-1)/time.Second), 1) // wrk knows whole seconds
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(seconds)*time.Second+RequestTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, k.Path, "-t"+strconv.Itoa(k.Threads), "-c"+strconv.Itoa(k.Conns), "-d"+strconv.Itoa(seconds)+"s", //nolint:gosec // our own arguments
+	cmd := exec.CommandContext(ctx, k.Path, "-t"+strconv.Itoa(k.Threads), "-c"+strconv.Itoa(k.Conns),
+		"-d"+strconv.Itoa(seconds)+"s",                               //nolint:gosec // our own arguments
 		"--timeout", strconv.Itoa(int(RequestTimeout.Seconds()))+"s", // its own two seconds count what waits in a proxy that is saturated as failed
 		"-s", script, "-H", "Host: "+k.Host, k.URL)
 	inside := k.InNamespace
@@ -96,7 +97,8 @@ func (k Wrk) parseOutput(out string) (*Result, error) {
 	at := 0
 	for i := range out {
 		if i == 0 || out[i-1] == '\n' {
-			if n, _ := fmt.Sscanf(out[i:], "figures %d %d %d %d %d %d %d %d", &requests, &micros, &bytes, &lost, &bad, &p50, &p99, &p999); n == 8 {
+			if n, _ := fmt.Sscanf(out[i:], "figures %d %d %d %d %d %d %d %d", &requests, &micros, &bytes, &lost, &bad,
+				&p50, &p99, &p999); n == 8 {
 				at++
 			}
 		}
@@ -111,7 +113,8 @@ func (k Wrk) parseOutput(out string) (*Result, error) {
 	}
 	micro := func(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 	return &Result{
-		Requests: uint64(requests), Elapsed: micro(micros), Latency: fixedQuantiles{0.5: micro(p50), 0.99: micro(p99), 0.999: micro(p999)}, //nolint:gosec // not negative
+		Requests: uint64(requests), Elapsed: micro(micros),
+		Latency: fixedQuantiles{0.5: micro(p50), 0.99: micro(p99), 0.999: micro(p999)}, //nolint:gosec // not negative
 	}, nil
 }
 

@@ -36,14 +36,16 @@ func TestSpansCountsPostedSpans(t *testing.T) {
 	}
 	defer s.Close()
 	post := func(path, body string) int {
-		resp, err := http.Post("http://"+s.Addr()+path, "application/json", strings.NewReader(body)) //nolint:noctx // the server is in this process
+		resp, err := http.Post("http://"+s.Addr()+path, "application/json",
+			strings.NewReader(body)) //nolint:noctx // the server is in this process
 		if err != nil {
 			t.Fatal(err)
 		}
 		_ = resp.Body.Close() // it has none that counts
 		return resp.StatusCode
 	}
-	if got := post("/api/v2/spans", `[{"traceId":"1","id":"2"},{"traceId":"1","id":"3"}]`); got != http.StatusAccepted || s.Count() != 2 {
+	if got := post("/api/v2/spans",
+		`[{"traceId":"1","id":"2"},{"traceId":"1","id":"3"}]`); got != http.StatusAccepted || s.Count() != 2 {
 		t.Errorf("status %d, %d spans", got, s.Count())
 	}
 	if got := post("/elsewhere", `[{"traceId":"1"}]`); got != http.StatusNotFound || s.Count() != 2 {

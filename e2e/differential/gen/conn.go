@@ -81,5 +81,6 @@ func (w Generator) Conn(l *pair.Listener) *pair.Conn {
 
 // serverName is a name that a TLS client can send.
 func (w Generator) randomServerName() string {
-	return pick(w, append(vocabulary[kindServerName], "b.example.com", "shop.example.co", "example.com.evil.example", "xample.com"))
+	return pick(w, append(vocabulary[kindServerName], "b.example.com", "shop.example.co",
+		"example.com.evil.example", "xample.com"))
 }

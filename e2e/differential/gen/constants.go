@@ -73,7 +73,9 @@ func (w Generator) matcherStrings(m proto.Message) []string {
 				}
 			}
 		case *routev3.HeaderMatcher:
-			for _, s := range []string{m.GetExactMatch(), m.GetPrefixMatch(), m.GetSuffixMatch(), m.GetContainsMatch()} {
+			for _, s := range []string{
+				m.GetExactMatch(), m.GetPrefixMatch(), m.GetSuffixMatch(), m.GetContainsMatch(),
+			} {
 				if s != "" {
 					all = append(all, s)
 				}

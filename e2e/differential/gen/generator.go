@@ -41,18 +41,30 @@ const (
 
 // words are what the policies of the world talk about.
 var vocabulary = [numKinds][]string{
-	kindHeaderValue: {"a", "b", "ab", "admin", "Admin", "guest", "guest,admin", "a,b", "", "1", "2", "10", "-1", "+3", "a b", "é", "x=1; y=2", "*", "[a]", "a.b"},
-	kindMethod:      {"GET", "POST", "PUT", "DELETE", "HEAD", "OPTIONS", "PATCH", "get", "Post", "PURGE", "G"},
-	kindHost: {"example.com", "shop.example.com", "example.com:8080", "EXAMPLE.com", "example.com.", "localhost", "10.0.0.1", "10.0.0.1:80",
-		"[2001:db8::1]", "[2001:db8::1]:80", "shop.ns.svc.cluster.local", "shop", "xn--bcher-kva.example", "a_b.example:0080"},
-	kindPath: {"/", "/admin", "/Admin", "/admin/", "/admin/users", "/public", "/public/index.html", "/api/v1/items/1", "/api/v1", "/a/b/c", "/x.html",
+	kindHeaderValue: {
+		"a", "b", "ab", "admin", "Admin", "guest", "guest,admin", "a,b", "", "1", "2", "10", "-1", "+3", "a b", "é",
+		"x=1; y=2", "*", "[a]", "a.b",
+	},
+	kindMethod: {"GET", "POST", "PUT", "DELETE", "HEAD", "OPTIONS", "PATCH", "get", "Post", "PURGE", "G"},
+	kindHost: {"example.com", "shop.example.com", "example.com:8080", "EXAMPLE.com", "example.com.", "localhost",
+		"10.0.0.1", "10.0.0.1:80",
+		"[2001:db8::1]", "[2001:db8::1]:80", "shop.ns.svc.cluster.local", "shop", "xn--bcher-kva.example",
+		"a_b.example:0080"},
+	kindPath: {"/", "/admin", "/Admin", "/admin/", "/admin/users", "/public", "/public/index.html", "/api/v1/items/1",
+		"/api/v1", "/a/b/c", "/x.html",
 		"/%61dmin", "/a%2fb", "/a b", "/a=b", "/é", "*", "/api/v1/", "/files/a.b/c~d", "/a//b", "/%2e%2e"},
-	kindPrincipal: {"spiffe://cluster.local/ns/shop/sa/web", "spiffe://cluster.local/ns/shop/sa/api", "spiffe://cluster.local/ns/default/sa/web",
-		"spiffe://td.example/ns/shop/sa/web", "spiffe://clusterXlocal/ns/shop/sa/web", "spiffe://td.example/r/eu/ns/shop/x/sa/web/y",
-		"spiffe://cluster.local/ns/shop-2/sa/web.v2", "spiffe://cluster.local", "cluster.local/ns/shop/sa/web", "spiffe://é/ns/a b/sa/c"},
+	kindPrincipal: {"spiffe://cluster.local/ns/shop/sa/web", "spiffe://cluster.local/ns/shop/sa/api",
+		"spiffe://cluster.local/ns/default/sa/web",
+		"spiffe://td.example/ns/shop/sa/web", "spiffe://clusterXlocal/ns/shop/sa/web",
+		"spiffe://td.example/r/eu/ns/shop/x/sa/web/y",
+		"spiffe://cluster.local/ns/shop-2/sa/web.v2", "spiffe://cluster.local", "cluster.local/ns/shop/sa/web",
+		"spiffe://é/ns/a b/sa/c"},
 	kindServerName: {"example.com", "shop.example.com", "EXAMPLE.com", "a.b", "xn--bcher-kva.example"},
-	kindClaim:      {"https://issuer.example", "issuer", "subject", "a", "b", "admin", "https://issuer.example/x", "read write", "", "é"},
-	kindSubject:    {"CN=web,O=shop", "CN=api", "web.example.com", "spiffe://cluster.local/ns/shop/sa/web", "O=shop"},
+	kindClaim: {
+		"https://issuer.example", "issuer", "subject", "a", "b", "admin", "https://issuer.example/x",
+		"read write", "", "é",
+	},
+	kindSubject: {"CN=web,O=shop", "CN=api", "web.example.com", "spiffe://cluster.local/ns/shop/sa/web", "O=shop"},
 }
 
 // HeaderNames that policies ask for. Of the latter half, Envoy joins repeated lines into one, or answers with a pseudo-header.

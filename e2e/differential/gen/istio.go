@@ -22,11 +22,16 @@ func (w Generator) IstioSet(network bool) (*pair.Set, error) {
 	for range 50 {
 		target := istio.Target{
 			Gateway: istio.Object{Namespace: "shop", Name: "waypoint"}, TCP: network,
-			Providers: []*meshv1alpha1.MeshConfig_ExtensionProvider{{Name: "asker", Provider: &meshv1alpha1.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
-				EnvoyExtAuthzGrpc: &meshv1alpha1.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{Service: "asker.shop.svc.cluster.local", Port: 9000},
-			}}},
+			Providers: []*meshv1alpha1.MeshConfig_ExtensionProvider{
+				{Name: "asker", Provider: &meshv1alpha1.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
+					EnvoyExtAuthzGrpc: &meshv1alpha1.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{
+						Service: "asker.shop.svc.cluster.local", Port: 9000,
+					},
+				}},
+			},
 		}
-		if target.Version, err = istio.ParseVersion(pick(w, []string{"1.24.0", "1.27.0", "1.32.0", "1.32.0"})); err != nil {
+		if target.Version, err = istio.ParseVersion(pick(w,
+			[]string{"1.24.0", "1.27.0", "1.32.0", "1.32.0"})); err != nil {
 			return nil, err
 		}
 		if w.oneIn(3) {
@@ -78,9 +83,12 @@ func setFromRules(rules *istio.Rules, network bool) (*pair.Set, error) {
 
 func (w Generator) randomPolicy(name string) istio.Policy {
 	p := istio.Policy{Namespace: "shop", Name: name, Spec: &securityv1beta1.AuthorizationPolicy{
-		TargetRefs: []*typev1beta1.PolicyTargetReference{{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: "waypoint"}},
+		TargetRefs: []*typev1beta1.PolicyTargetReference{
+			{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: "waypoint"},
+		},
 		Action: pick(w, []securityv1beta1.AuthorizationPolicy_Action{
-			securityv1beta1.AuthorizationPolicy_ALLOW, securityv1beta1.AuthorizationPolicy_ALLOW, securityv1beta1.AuthorizationPolicy_DENY,
+			securityv1beta1.AuthorizationPolicy_ALLOW, securityv1beta1.AuthorizationPolicy_ALLOW,
+			securityv1beta1.AuthorizationPolicy_DENY,
 			securityv1beta1.AuthorizationPolicy_DENY, securityv1beta1.AuthorizationPolicy_AUDIT,
 		}),
 		Rules: randomSlice(w, 0, 3, w.randomRule),
@@ -90,7 +98,9 @@ func (w Generator) randomPolicy(name string) istio.Policy {
 	}
 	if w.oneIn(8) {
 		p.Spec.Action = securityv1beta1.AuthorizationPolicy_CUSTOM
-		p.Spec.ActionDetail = &securityv1beta1.AuthorizationPolicy_Provider{Provider: &securityv1beta1.AuthorizationPolicy_ExtensionProvider{Name: "asker"}}
+		p.Spec.ActionDetail = &securityv1beta1.AuthorizationPolicy_Provider{
+			Provider: &securityv1beta1.AuthorizationPolicy_ExtensionProvider{Name: "asker"},
+		}
 	}
 	if w.oneIn(5) {
 		p.Annotations = map[string]string{istio.DryRun: pick(w, []string{"true", "true", "false"})}
@@ -101,10 +111,14 @@ func (w Generator) randomPolicy(name string) istio.Policy {
 func (w Generator) randomRule() *securityv1beta1.Rule {
 	r := &securityv1beta1.Rule{}
 	if !w.oneIn(3) {
-		r.From = randomSlice(w, 1, 2, func() *securityv1beta1.Rule_From { return &securityv1beta1.Rule_From{Source: w.randomSource()} })
+		r.From = randomSlice(w, 1, 2, func() *securityv1beta1.Rule_From {
+			return &securityv1beta1.Rule_From{Source: w.randomSource()}
+		})
 	}
 	if !w.oneIn(3) {
-		r.To = randomSlice(w, 1, 2, func() *securityv1beta1.Rule_To { return &securityv1beta1.Rule_To{Operation: w.randomOperation()} })
+		r.To = randomSlice(w, 1, 2, func() *securityv1beta1.Rule_To {
+			return &securityv1beta1.Rule_To{Operation: w.randomOperation()}
+		})
 	}
 	if w.oneIn(3) {
 		r.When = randomSlice(w, 1, 2, w.randomCondition)
@@ -123,21 +137,28 @@ func (w Generator) optionalValues(value func() string) []string {
 func (w Generator) randomSource() *securityv1beta1.Source {
 	s := &securityv1beta1.Source{
 		Principals: w.optionalValues(w.principalPattern), NotPrincipals: w.optionalValues(w.principalPattern),
-		RequestPrincipals: w.optionalValues(w.requestPrincipalPattern), NotRequestPrincipals: w.optionalValues(w.requestPrincipalPattern),
-		Namespaces: w.optionalValues(w.namespacePattern), NotNamespaces: w.optionalValues(w.namespacePattern),
-		IpBlocks: w.optionalValues(w.randomIPBlock), NotIpBlocks: w.optionalValues(w.randomIPBlock), RemoteIpBlocks: w.optionalValues(w.randomIPBlock), NotRemoteIpBlocks: w.optionalValues(w.randomIPBlock),
+		RequestPrincipals:    w.optionalValues(w.requestPrincipalPattern),
+		NotRequestPrincipals: w.optionalValues(w.requestPrincipalPattern),
+		Namespaces:           w.optionalValues(w.namespacePattern), NotNamespaces: w.optionalValues(w.namespacePattern),
+		IpBlocks: w.optionalValues(w.randomIPBlock), NotIpBlocks: w.optionalValues(w.randomIPBlock),
+		RemoteIpBlocks: w.optionalValues(w.randomIPBlock), NotRemoteIpBlocks: w.optionalValues(w.randomIPBlock),
 		TrustDomains: w.optionalValues(w.trustDomainPattern), NotTrustDomains: w.optionalValues(w.trustDomainPattern),
 	}
 	if w.oneIn(4) { // not together with principals or namespaces
-		return &securityv1beta1.Source{ServiceAccounts: randomSlice(w, 1, 2, w.randomServiceAccount), NotServiceAccounts: w.optionalValues(w.randomServiceAccount)}
+		return &securityv1beta1.Source{
+			ServiceAccounts:    randomSlice(w, 1, 2, w.randomServiceAccount),
+			NotServiceAccounts: w.optionalValues(w.randomServiceAccount),
+		}
 	}
 	return s
 }
 
 func (w Generator) randomOperation() *securityv1beta1.Operation {
 	return &securityv1beta1.Operation{
-		Hosts: w.optionalValues(w.patternFunc(kindHost)), NotHosts: w.optionalValues(w.patternFunc(kindHost)), Ports: w.optionalValues(w.randomPortString), NotPorts: w.optionalValues(w.randomPortString),
-		Methods: w.optionalValues(w.patternFunc(kindMethod)), NotMethods: w.optionalValues(w.patternFunc(kindMethod)), Paths: w.optionalValues(w.pathPattern), NotPaths: w.optionalValues(w.pathPattern),
+		Hosts: w.optionalValues(w.patternFunc(kindHost)), NotHosts: w.optionalValues(w.patternFunc(kindHost)),
+		Ports: w.optionalValues(w.randomPortString), NotPorts: w.optionalValues(w.randomPortString),
+		Methods: w.optionalValues(w.patternFunc(kindMethod)), NotMethods: w.optionalValues(w.patternFunc(kindMethod)),
+		Paths: w.optionalValues(w.pathPattern), NotPaths: w.optionalValues(w.pathPattern),
 	}
 }
 
@@ -147,13 +168,19 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 		value func() string
 	}
 	k := pick(w, []key{
-		{"request.headers[x-a]", w.patternFunc(kindHeaderValue)}, {"request.headers[User-Agent]", w.patternFunc(kindHeaderValue)}, {"request.headers[:method]", w.patternFunc(kindMethod)},
+		{"request.headers[x-a]", w.patternFunc(kindHeaderValue)},
+		{"request.headers[User-Agent]", w.patternFunc(kindHeaderValue)},
+		{"request.headers[:method]", w.patternFunc(kindMethod)},
 		{"request.headers[host]", w.patternFunc(kindHost)},
-		{"source.ip", w.randomIPBlock}, {"remote.ip", w.randomIPBlock}, {"source.namespace", w.namespacePattern}, {"source.principal", w.principalPattern},
+		{"source.ip", w.randomIPBlock}, {"remote.ip", w.randomIPBlock}, {"source.namespace", w.namespacePattern},
+		{"source.principal", w.principalPattern},
 		{"source.serviceAccount", w.randomServiceAccount}, {"source.trustDomain", w.trustDomainPattern},
-		{"request.auth.principal", w.requestPrincipalPattern}, {"request.auth.audiences", w.patternFunc(kindClaim)}, {"request.auth.presenter", w.patternFunc(kindClaim)},
-		{"request.auth.claims[groups]", w.patternFunc(kindClaim)}, {"request.auth.claims[nested][sub]", w.patternFunc(kindClaim)},
-		{"destination.ip", w.randomIPBlock}, {"destination.port", w.randomPortString}, {"connection.sni", w.patternFunc(kindServerName)},
+		{"request.auth.principal", w.requestPrincipalPattern}, {"request.auth.audiences", w.patternFunc(kindClaim)},
+		{"request.auth.presenter", w.patternFunc(kindClaim)},
+		{"request.auth.claims[groups]", w.patternFunc(kindClaim)},
+		{"request.auth.claims[nested][sub]", w.patternFunc(kindClaim)},
+		{"destination.ip", w.randomIPBlock}, {"destination.port", w.randomPortString},
+		{"connection.sni", w.patternFunc(kindServerName)},
 		{"experimental.envoy.filters." + pair.OtherNamespace + "[" + pair.OtherKey + "]", w.patternFunc(kindClaim)},
 	})
 	c := &securityv1beta1.Condition{Key: k.name}
@@ -193,7 +220,10 @@ func (w Generator) principalPattern() string {
 }
 
 func (w Generator) requestPrincipalPattern() string {
-	return pick(w, []string{"*", "issuer/subject", "https://issuer.example/subject", "issuer/*", "*/subject", "*ssuer/subject", "issuer/sub*", "iss*", "*ject", "issuer"})
+	return pick(w, []string{
+		"*", "issuer/subject", "https://issuer.example/subject", "issuer/*", "*/subject", "*ssuer/subject",
+		"issuer/sub*", "iss*", "*ject", "issuer",
+	})
 }
 
 func (w Generator) namespacePattern() string {
@@ -220,7 +250,9 @@ func (w Generator) randomIPBlock() string {
 
 func (w Generator) pathPattern() string {
 	if w.oneIn(4) {
-		return pick(w, []string{"/admin/{*}", "/admin/{**}", "/{*}/b/{*}", "/api/{**}", "/{**}/c", "/api/{*}/items/{**}"})
+		return pick(w, []string{
+			"/admin/{*}", "/admin/{**}", "/{*}/b/{*}", "/api/{**}", "/{**}/c", "/api/{*}/items/{**}",
+		})
 	}
 	return w.patternFunc(kindPath)()
 }

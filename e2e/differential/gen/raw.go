@@ -39,13 +39,16 @@ type rawGenerator struct {
 // policyNames sort otherwise than they read, and have what response code details replace. With the empty name Envoy reports
 // like a match of none.
 var policyNames = []string{
-	"ns[shop]-policy[p]-rule[0]", "ns[shop]-policy[p]-rule[2]", "ns[shop]-policy[p]-rule[10]", "a", "B", "b", "a b", "a\tb", "é", "ø",
+	"ns[shop]-policy[p]-rule[0]", "ns[shop]-policy[p]-rule[2]", "ns[shop]-policy[p]-rule[10]", "a", "B", "b", "a b",
+	"a\tb", "é", "ø",
 	"\u2028", `q"uote\`, "10", "9", "none", "Z", "zz", "<x>", "a\u00a0b", "\U0001F600", "\uffff", "a]b", "%41",
 }
 
 func (w rawGenerator) randomRules() *rbacv3.RBAC {
 	m := &rbacv3.RBAC{
-		Action:   pick(w.Generator, []rbacv3.RBAC_Action{rbacv3.RBAC_ALLOW, rbacv3.RBAC_ALLOW, rbacv3.RBAC_DENY, rbacv3.RBAC_DENY, rbacv3.RBAC_LOG}),
+		Action: pick(w.Generator, []rbacv3.RBAC_Action{
+			rbacv3.RBAC_ALLOW, rbacv3.RBAC_ALLOW, rbacv3.RBAC_DENY, rbacv3.RBAC_DENY, rbacv3.RBAC_LOG,
+		}),
 		Policies: map[string]*rbacv3.Policy{},
 	}
 	for range pick(w.Generator, []int{0, 1, 1, 2, 2, 3, 5}) {
@@ -59,7 +62,9 @@ func (w rawGenerator) randomRules() *rbacv3.RBAC {
 
 func (w rawGenerator) randomPermission(depth int) *rbacv3.Permission {
 	set := func() *rbacv3.Permission_Set {
-		return &rbacv3.Permission_Set{Rules: randomSlice(w.Generator, 1, 3, func() *rbacv3.Permission { return w.randomPermission(depth - 1) })}
+		return &rbacv3.Permission_Set{
+			Rules: randomSlice(w.Generator, 1, 3, func() *rbacv3.Permission { return w.randomPermission(depth - 1) }),
+		}
 	}
 	m := &rbacv3.Permission{}
 	if depth > 0 && w.oneIn(2) {
@@ -90,7 +95,9 @@ func (w rawGenerator) randomPermission(depth int) *rbacv3.Permission {
 		m.Rule = &rbacv3.Permission_DestinationPort{DestinationPort: uint32(w.randomPort())}
 	case 10:
 		start := int32(w.randomPort())
-		m.Rule = &rbacv3.Permission_DestinationPortRange{DestinationPortRange: &typev3.Int32Range{Start: start, End: start + 1 + int32(w.IntN(65536-int(start)))}}
+		m.Rule = &rbacv3.Permission_DestinationPortRange{
+			DestinationPortRange: &typev3.Int32Range{Start: start, End: start + 1 + int32(w.IntN(65536-int(start)))},
+		}
 	case 11:
 		m.Rule = &rbacv3.Permission_RequestedServerName{RequestedServerName: w.stringMatcher(kindServerName)}
 	case 12:
@@ -107,7 +114,9 @@ func (w rawGenerator) randomPermission(depth int) *rbacv3.Permission {
 
 func (w rawGenerator) randomPrincipal(depth int) *rbacv3.Principal {
 	set := func() *rbacv3.Principal_Set {
-		return &rbacv3.Principal_Set{Ids: randomSlice(w.Generator, 1, 3, func() *rbacv3.Principal { return w.randomPrincipal(depth - 1) })}
+		return &rbacv3.Principal_Set{
+			Ids: randomSlice(w.Generator, 1, 3, func() *rbacv3.Principal { return w.randomPrincipal(depth - 1) }),
+		}
 	}
 	m := &rbacv3.Principal{}
 	if depth > 0 && w.oneIn(2) {
@@ -159,7 +168,8 @@ func (w rawGenerator) pathMatcher() *matcherv3.PathMatcher {
 }
 
 var pathTemplates = []string{
-	"/*", "/**", "/admin/*", "/admin/**", "/*/b/*", "/api/{version}/items/{id}", "/api/{rest=**}", "/public/*.html", "/{a=*}/x/{b=**}", "/a/b/c",
+	"/*", "/**", "/admin/*", "/admin/**", "/*/b/*", "/api/{version}/items/{id}", "/api/{rest=**}", "/public/*.html",
+	"/{a=*}/x/{b=**}", "/a/b/c",
 	"/a/**/c", "/**/c.html", "/api/{v=v1/*}/1", "/{x}/{y}.json", "/~a/*", "/a%2fb/*", "/*/**",
 }
 

@@ -37,7 +37,9 @@ func (w rawGenerator) headerMatcher() *routev3.HeaderMatcher {
 		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_PresentMatch{PresentMatch: w.oneIn(2)}
 	case 3:
 		start := int64(w.IntN(12) - 2)
-		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_RangeMatch{RangeMatch: &typev3.Int64Range{Start: start, End: start + int64(w.IntN(10))}}
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_RangeMatch{
+			RangeMatch: &typev3.Int64Range{Start: start, End: start + int64(w.IntN(10))},
+		}
 	case 4:
 		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_ExactMatch{ExactMatch: w.randomWord(k)}
 	case 5:
@@ -68,7 +70,9 @@ func (w rawGenerator) filterStateMatcher() *matcherv3.FilterStateMatcher {
 	if w.oneIn(10) {
 		key = "differential.absent"
 	}
-	return &matcherv3.FilterStateMatcher{Key: key, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: w.stringMatcher(kindPrincipal)}}
+	return &matcherv3.FilterStateMatcher{
+		Key: key, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: w.stringMatcher(kindPrincipal)},
+	}
 }
 
 func (w rawGenerator) sourcedMetadataMatcher() *rbacv3.SourcedMetadata {
@@ -86,7 +90,8 @@ var claimNames = []string{"iss", "sub", "aud", "azp", "groups", "nested", "level
 func metadataPath(names ...string) []*matcherv3.MetadataMatcher_PathSegment {
 	var all []*matcherv3.MetadataMatcher_PathSegment
 	for _, name := range names {
-		all = append(all, &matcherv3.MetadataMatcher_PathSegment{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: name}})
+		all = append(all,
+			&matcherv3.MetadataMatcher_PathSegment{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: name}})
 	}
 	return all
 }
@@ -110,10 +115,16 @@ func (w rawGenerator) valueMatcher(depth int) *matcherv3.ValueMatcher {
 	m := &matcherv3.ValueMatcher{}
 	switch n := w.IntN(10); {
 	case depth > 0 && n == 0:
-		m.MatchPattern = &matcherv3.ValueMatcher_ListMatch{ListMatch: &matcherv3.ListMatcher{MatchPattern: &matcherv3.ListMatcher_OneOf{OneOf: w.valueMatcher(depth - 1)}}}
+		m.MatchPattern = &matcherv3.ValueMatcher_ListMatch{
+			ListMatch: &matcherv3.ListMatcher{
+				MatchPattern: &matcherv3.ListMatcher_OneOf{OneOf: w.valueMatcher(depth - 1)},
+			},
+		}
 	case depth > 0 && n == 1:
 		m.MatchPattern = &matcherv3.ValueMatcher_OrMatch{OrMatch: &matcherv3.OrMatcher{
-			ValueMatchers: randomSlice(w.Generator, 2, 3, func() *matcherv3.ValueMatcher { return w.valueMatcher(depth - 1) }),
+			ValueMatchers: randomSlice(w.Generator, 2, 3, func() *matcherv3.ValueMatcher {
+				return w.valueMatcher(depth - 1)
+			}),
 		}}
 	case n == 2:
 		m.MatchPattern = &matcherv3.ValueMatcher_NullMatch_{NullMatch: &matcherv3.ValueMatcher_NullMatch{}}
@@ -122,10 +133,14 @@ func (w rawGenerator) valueMatcher(depth int) *matcherv3.ValueMatcher {
 	case n == 4:
 		m.MatchPattern = &matcherv3.ValueMatcher_PresentMatch{PresentMatch: !w.oneIn(3)}
 	case n == 5:
-		d := &matcherv3.DoubleMatcher{MatchPattern: &matcherv3.DoubleMatcher_Exact{Exact: pick(w.Generator, sampleNumbers)}}
+		d := &matcherv3.DoubleMatcher{
+			MatchPattern: &matcherv3.DoubleMatcher_Exact{Exact: pick(w.Generator, sampleNumbers)},
+		}
 		if w.oneIn(2) {
 			start := pick(w.Generator, sampleNumbers)
-			d.MatchPattern = &matcherv3.DoubleMatcher_Range{Range: &typev3.DoubleRange{Start: start, End: start + pick(w.Generator, []float64{0, 0.5, 1, 100})}}
+			d.MatchPattern = &matcherv3.DoubleMatcher_Range{
+				Range: &typev3.DoubleRange{Start: start, End: start + pick(w.Generator, []float64{0, 0.5, 1, 100})},
+			}
 		}
 		m.MatchPattern = &matcherv3.ValueMatcher_DoubleMatch{DoubleMatch: d}
 	default:
@@ -141,7 +156,8 @@ func (w Generator) randomCIDR() *corev3.CidrRange {
 	addr := pick(w, sampleAddrs)
 	m := &corev3.CidrRange{AddressPrefix: addr.String()}
 	if !w.oneIn(10) { // absent is 0
-		m.PrefixLen = wrapperspb.UInt32(uint32(pick(w, []int{0, 1, 7, 8, 9, 15, 16, 24, 31, 32, 33, 48, 64, 96, 104, 112, 127, 128})))
+		m.PrefixLen = wrapperspb.UInt32(uint32(pick(w,
+			[]int{0, 1, 7, 8, 9, 15, 16, 24, 31, 32, 33, 48, 64, 96, 104, 112, 127, 128})))
 	}
 	return m
 }

@@ -62,17 +62,23 @@ func (w Generator) fillHTTPRequest(c *policyConstants, r *pair.Request) {
 	}
 	if w.oneIn(4) {
 		list := randomSlice(w, 1, 3, func() string {
-			return pick(w, append(strings.Fields("unknown 10.0.0.1:80 [2001:db8::1] 10.0.0.256"), pick(w, sampleAddrs).String(), pick(w, sampleAddrs).String(), ""))
+			return pick(w, append(strings.Fields("unknown 10.0.0.1:80 [2001:db8::1] 10.0.0.256"),
+				pick(w, sampleAddrs).String(), pick(w, sampleAddrs).String(), ""))
 		})
-		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{Name: "x-forwarded-for", Value: strings.Trim(strings.Join(list, pick(w, []string{",", ", "})), " ")})
+		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{
+			Name: "x-forwarded-for", Value: strings.Trim(strings.Join(list, pick(w, []string{",", ", "})), " "),
+		})
 	}
-	w.Shuffle(len(r.HeaderLines), func(i, j int) { r.HeaderLines[i], r.HeaderLines[j] = r.HeaderLines[j], r.HeaderLines[i] })
+	w.Shuffle(len(r.HeaderLines), func(i, j int) {
+		r.HeaderLines[i], r.HeaderLines[j] = r.HeaderLines[j], r.HeaderLines[i]
+	})
 }
 
 // lines adds a header if the set asks for it, and sometimes if not: on one line, seldom on several.
 func (w Generator) addHeaderLines(c *policyConstants, r *pair.Request, name string) {
 	values, referenced := c.headers[strings.ToLower(name)]
-	if !referenced && !w.oneIn(10) || slices.ContainsFunc(r.HeaderLines, func(l pair.HeaderLine) bool { return strings.EqualFold(l.Name, name) }) {
+	if !referenced && !w.oneIn(10) ||
+		slices.ContainsFunc(r.HeaderLines, func(l pair.HeaderLine) bool { return strings.EqualFold(l.Name, name) }) {
 		return
 	}
 	n := 1
@@ -84,7 +90,9 @@ func (w Generator) addHeaderLines(c *policyConstants, r *pair.Request, name stri
 		if w.oneIn(4) {
 			spelled = strings.ToUpper(name)
 		}
-		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{Name: spelled, Value: sanitizeHeaderValue(w.nearConstant(values, kindHeaderValue))})
+		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{
+			Name: spelled, Value: sanitizeHeaderValue(w.nearConstant(values, kindHeaderValue)),
+		})
 	}
 }
 
@@ -124,7 +132,8 @@ func (w Generator) methodValue(c *policyConstants) string {
 // legalHost leaves out what makes a host one that no filter ever sees.
 func sanitizeHost(s string) string {
 	return strings.Map(func(c rune) rune {
-		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.ContainsRune("-._~:[]!$&'()*+,;=%", c) {
+		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' ||
+			strings.ContainsRune("-._~:[]!$&'()*+,;=%", c) {
 			return c
 		}
 		return -1
@@ -133,7 +142,10 @@ func sanitizeHost(s string) string {
 
 // hostForm writes a host in another form, which means the same to some and not to others.
 func (w Generator) hostVariant(s string) string {
-	return pick(w, []string{s + ":80", s + ":8080", s + ".", strings.ToUpper(s), s + ":", "[" + s + "]", strings.TrimSuffix(s, ":8080"), "x." + s, s + ":0"})
+	return pick(w, []string{
+		s + ":80", s + ":8080", s + ".", strings.ToUpper(s), s + ":", "[" + s + "]", strings.TrimSuffix(s, ":8080"),
+		"x." + s, s + ":0",
+	})
 }
 
 // target makes a path and query.
@@ -175,14 +187,19 @@ func (w Generator) mutatePath(s string) string {
 	slash := max(0, strings.LastIndexByte(s[:at], '/'))
 	switch w.IntN(12) {
 	case 0:
-		return s[:slash] + pick(w, []string{"/", "/.", "/x/..", "/%2e", "/%2E%2e/x", `\`, "/;", "/..", "%2f", "%5C"}) + s[slash:]
+		return s[:slash] + pick(w, []string{
+			"/", "/.", "/x/..", "/%2e", "/%2E%2e/x", `\`, "/;", "/..", "%2f", "%5C",
+		}) + s[slash:]
 	case 1:
 		if s != "" {
 			return s[:at] + fmt.Sprintf(pick(w, []string{"%%%02x", "%%%02X"}), s[at]) + s[at+1:]
 		}
 		return s
 	case 2:
-		return s + pick(w, []string{"/", ";x=1", ".", "%", "%2", "%zz", "%00", "%20", "#f", "%23", "%3f", "?", "//", "/.", "/..", "%252f", `\`, "\xff", "=", "*"})
+		return s + pick(w, []string{
+			"/", ";x=1", ".", "%", "%2", "%zz", "%00", "%20", "#f", "%23", "%3f", "?", "//", "/.", "/..", "%252f", `\`,
+			"\xff", "=", "*",
+		})
 	case 3:
 		return fmt.Sprintf("%s%%%02x%s", s[:at], w.IntN(256), s[at:])
 	case 4:
@@ -224,7 +241,9 @@ func (w Generator) claimValue(constants []string, depth int) *structpb.Value {
 	case n == 2:
 		return structpb.NewNumberValue(pick(w, sampleNumbers) + pick(w, []float64{0, 0, 0.25}))
 	case depth > 0 && n < 5:
-		return structpb.NewListValue(&structpb.ListValue{Values: randomSlice(w, 0, 3, func() *structpb.Value { return w.claimValue(constants, depth-1) })})
+		return structpb.NewListValue(&structpb.ListValue{
+			Values: randomSlice(w, 0, 3, func() *structpb.Value { return w.claimValue(constants, depth-1) }),
+		})
 	case depth > 0 && n == 5:
 		fields := map[string]*structpb.Value{}
 		for _, name := range randomSlice(w, 0, 3, func() string { return pick(w, claimNames) }) {

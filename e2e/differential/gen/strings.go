@@ -51,7 +51,9 @@ func (w Generator) randomRegex(k valueKind, depth int) string {
 		case n < 7:
 			b.WriteString(pick(w, []string{".*", ".+", ".", ".?", "(.+/|)", ".{2,4}"}))
 		case n < 9:
-			b.WriteString(pick(w, []string{"[a-z]+", "[^/]*", "[0-9]+", `\d`, `\w+`, `\s`, `[[:alpha:]]*`, `\.`, "[^a]", `\pL`, `\x{e9}`, "/ns/"}))
+			b.WriteString(pick(w, []string{
+				"[a-z]+", "[^/]*", "[0-9]+", `\d`, `\w+`, `\s`, `[[:alpha:]]*`, `\.`, "[^a]", `\pL`, `\x{e9}`, "/ns/",
+			}))
 		case n < 10:
 			b.WriteString(pick(w, []string{"^", "$", `\b`}))
 		case depth > 0 && n < 12:

@@ -71,7 +71,8 @@ func matchRegex(m *matcherv3.RegexMatcher, v string) bool {
 const privateUseBase = 0xe000
 
 // privateEscapes moves what package gen writes of characters above ASCII in another way than literally.
-var privateEscapes = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`, `[a-zA-Z\x{e0aa}\x{e0b5}\x{e0ba}\x{e0c0}-\x{e0d6}\x{e0d8}-\x{e0f6}\x{e0f8}-\x{e0ff}]`)
+var privateEscapes = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`,
+	`[a-zA-Z\x{e0aa}\x{e0b5}\x{e0ba}\x{e0c0}-\x{e0d6}\x{e0d8}-\x{e0f6}\x{e0f8}-\x{e0ff}]`)
 
 // latin1 makes a character of each byte, those above ASCII moved up by high.
 func decodeLatin1(s string, high rune) string {
@@ -142,7 +143,9 @@ func (w *evaluator) matchFilterState(m *matcherv3.FilterStateMatcher, certain bo
 		return w.matchUnknownAddr(certain)
 	}
 	invert := m.GetAddressMatch().GetInvertMatch()
-	in := slices.ContainsFunc(m.GetAddressMatch().GetRanges(), func(r *xdscorev3.CidrRange) bool { return w.matchCIDR(addr, r, certain != invert) })
+	in := slices.ContainsFunc(m.GetAddressMatch().GetRanges(), func(r *xdscorev3.CidrRange) bool {
+		return w.matchCIDR(addr, r, certain != invert)
+	})
 	return in != invert
 }
 

@@ -93,8 +93,12 @@ func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, with Exception) (policy
 	w := evaluator{r, with, !certain}
 	for _, name := range slices.Sorted(maps.Keys(rules.GetPolicies())) {
 		p := rules.GetPolicies()[name]
-		if slices.ContainsFunc(p.GetPermissions(), func(m *rbacv3.Permission) bool { return w.matchPermission(m, certain) }) &&
-			slices.ContainsFunc(p.GetPrincipals(), func(m *rbacv3.Principal) bool { return w.matchPrincipal(m, certain) }) {
+		if slices.ContainsFunc(p.GetPermissions(), func(m *rbacv3.Permission) bool {
+			return w.matchPermission(m, certain)
+		}) &&
+			slices.ContainsFunc(p.GetPrincipals(), func(m *rbacv3.Principal) bool {
+				return w.matchPrincipal(m, certain)
+			}) {
 			if rules.GetAction() == rbacv3.RBAC_DENY {
 				return name, denied
 			}
@@ -125,7 +129,9 @@ func (w *evaluator) matchPermission(m *rbacv3.Permission, certain bool) bool {
 		}
 		return true
 	case *rbacv3.Permission_OrRules:
-		return slices.ContainsFunc(m.OrRules.GetRules(), func(one *rbacv3.Permission) bool { return w.matchPermission(one, certain) })
+		return slices.ContainsFunc(m.OrRules.GetRules(), func(one *rbacv3.Permission) bool {
+			return w.matchPermission(one, certain)
+		})
 	case *rbacv3.Permission_NotRule:
 		return !w.matchPermission(m.NotRule, !certain)
 	case *rbacv3.Permission_Any:
@@ -162,7 +168,9 @@ func (w *evaluator) matchPrincipal(m *rbacv3.Principal, certain bool) bool {
 		}
 		return true
 	case *rbacv3.Principal_OrIds:
-		return slices.ContainsFunc(m.OrIds.GetIds(), func(one *rbacv3.Principal) bool { return w.matchPrincipal(one, certain) })
+		return slices.ContainsFunc(m.OrIds.GetIds(), func(one *rbacv3.Principal) bool {
+			return w.matchPrincipal(one, certain)
+		})
 	case *rbacv3.Principal_NotId:
 		return !w.matchPrincipal(m.NotId, !certain)
 	case *rbacv3.Principal_Any:

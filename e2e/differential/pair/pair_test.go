@@ -48,10 +48,17 @@ func TestRemoteAddress(t *testing.T) {
 func TestView(t *testing.T) {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	proxied := netip.MustParseAddrPort("[2001:db8::1]:443")
-	c := &pair.Conn{Listener: listenerByName(t, "decode"), Source: loopback, Destination: loopback, ProxySource: proxied, ProxyDestination: proxied}
-	r := &pair.Request{HTTP: true, Method: "GET", Target: "/a%2f../b?c#d", Host: "H", Principal: "spiffe://x", HeaderLines: []pair.HeaderLine{{"X-A", "1"}, {"x-b", ""}, {"x-a", "2"}}}
+	c := &pair.Conn{
+		Listener: listenerByName(t, "decode"), Source: loopback, Destination: loopback, ProxySource: proxied,
+		ProxyDestination: proxied,
+	}
+	r := &pair.Request{
+		HTTP: true, Method: "GET", Target: "/a%2f../b?c#d", Host: "H", Principal: "spiffe://x",
+		HeaderLines: []pair.HeaderLine{{"X-A", "1"}, {"x-b", ""}, {"x-a", "2"}},
+	}
 	view, ok := r.View(c, 80)
-	if !ok || view.Path != "/b?c" || view.Authority != "H" || view.SourceIP != proxied.Addr() || view.DirectRemoteIP != loopback || view.Destination != proxied {
+	if !ok || view.Path != "/b?c" || view.Authority != "H" || view.SourceIP != proxied.Addr() ||
+		view.DirectRemoteIP != loopback || view.Destination != proxied {
 		t.Errorf("%+v", view)
 	}
 	for i, want := range []string{"1", "2"} {
@@ -72,7 +79,9 @@ func TestView(t *testing.T) {
 }
 
 func TestAppendWire(t *testing.T) {
-	r := &pair.Request{HTTP: true, Method: "get", Target: "*", Host: "h", HeaderLines: []pair.HeaderLine{{"X-A", "\xff"}}}
+	r := &pair.Request{
+		HTTP: true, Method: "get", Target: "*", Host: "h", HeaderLines: []pair.HeaderLine{{"X-A", "\xff"}},
+	}
 	const want = "get * HTTP/1.1\r\nhost: h\r\nx-set: 3\r\nX-A: \xff\r\n\r\n"
 	if got := string(r.AppendWire(nil, "3")); got != want {
 		t.Errorf("%q, want %q", got, want)

@@ -35,7 +35,9 @@ const (
 func RouteMetadata() map[string]*structpb.Struct {
 	return map[string]*structpb.Struct{RouteNamespace: {Fields: map[string]*structpb.Value{
 		"tier": structpb.NewStringValue("gold"), "level": structpb.NewNumberValue(3), "on": structpb.NewBoolValue(true),
-		"tags": structpb.NewListValue(&structpb.ListValue{Values: []*structpb.Value{structpb.NewStringValue("a"), structpb.NewNumberValue(1)}}),
+		"tags": structpb.NewListValue(&structpb.ListValue{
+			Values: []*structpb.Value{structpb.NewStringValue("a"), structpb.NewNumberValue(1)},
+		}),
 	}}}
 }
 
@@ -96,7 +98,8 @@ func encodeMetadataValue(v *structpb.Value) string {
 // which is answered 400 before any filter runs. listenPort is the port of the connection's listener.
 func (r *Request) View(c *Conn, listenPort uint16) (view *authz.Request, ok bool) {
 	v := &authz.Request{
-		SourceIP: c.peerAddr(), DirectRemoteIP: c.Source, RemoteIP: c.peerAddr(), Destination: c.destination(listenPort),
+		SourceIP: c.peerAddr(), DirectRemoteIP: c.Source, RemoteIP: c.peerAddr(),
+		Destination: c.destination(listenPort),
 		FilterState: (*requestFilterState)(r), ServerName: strings.ToLower(c.ServerName),
 	}
 	if !r.HTTP {

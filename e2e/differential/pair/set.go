@@ -36,13 +36,18 @@ func StatPrefix(i int) string { return fmt.Sprintf("f%d_", i) }
 // HTTP is the configuration of the i-th filter.
 func (s *Set) HTTPFilterConfig(i int) *httpv3.RBAC {
 	f := s.Filters[i]
-	return &httpv3.RBAC{Rules: f.Rules, ShadowRules: f.ShadowRules, RulesStatPrefix: StatPrefix(i), ShadowRulesStatPrefix: StatPrefix(i)}
+	return &httpv3.RBAC{
+		Rules: f.Rules, ShadowRules: f.ShadowRules, RulesStatPrefix: StatPrefix(i),
+		ShadowRulesStatPrefix: StatPrefix(i),
+	}
 }
 
 // TCP is the configuration of the i-th filter of a network set.
 func (s *Set) NetworkFilterConfig(i int) *networkv3.RBAC {
 	f := s.Filters[i]
-	return &networkv3.RBAC{Rules: f.Rules, ShadowRules: f.ShadowRules, StatPrefix: "tcp.", ShadowRulesStatPrefix: StatPrefix(i)}
+	return &networkv3.RBAC{
+		Rules: f.Rules, ShadowRules: f.ShadowRules, StatPrefix: "tcp.", ShadowRulesStatPrefix: StatPrefix(i),
+	}
 }
 
 // Compiled is a set as authz decides with it.

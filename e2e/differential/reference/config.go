@@ -42,7 +42,8 @@ var echoHeaders = jsonList{
 	headerOption(hostHeader, ">%REQ(:AUTHORITY)%"),
 	headerOption(methodHeader, ">%REQ(:METHOD)%"),
 	headerOption(schemeHeader, ">%REQ(:SCHEME)%"),
-	headerOption(addressesHeader, "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%|%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%|%DOWNSTREAM_LOCAL_ADDRESS%|%REQUESTED_SERVER_NAME%"),
+	headerOption(addressesHeader,
+		"%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%|%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%|%DOWNSTREAM_LOCAL_ADDRESS%|%REQUESTED_SERVER_NAME%"),
 }
 
 func headerOption(name, value string) jsonObject {
@@ -73,36 +74,46 @@ func wildcardAddress() jsonObject {
 
 func httpListener(l *pair.Listener, routes, dir string) jsonObject {
 	chain := jsonObject{"filters": jsonList{typedExtension("envoy.filters.network.http_connection_manager",
-		"envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager", connectionManager(l, routes))}}
+		"envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
+		connectionManager(l, routes))}}
 	address := wildcardAddress()
 	var listenerFilters jsonList
 	if l.UnixSocket {
 		address = jsonObject{"pipe": jsonObject{"path": unixSocketPath(dir, l)}}
 	} else if l.TLS {
-		listenerFilters = jsonList{typedExtension("envoy.filters.listener.tls_inspector", "envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector", nil)}
+		listenerFilters = jsonList{
+			typedExtension("envoy.filters.listener.tls_inspector",
+				"envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector", nil),
+		}
 		chain["transport_socket"] = transportSocket(dir)
 	} else {
 		listenerFilters = jsonList{proxyProtocolFilter(nil)}
 	}
-	return jsonObject{"name": l.Name, "address": address, "listener_filters": listenerFilters, "filter_chains": jsonList{chain}}
+	return jsonObject{
+		"name": l.Name, "address": address, "listener_filters": listenerFilters, "filter_chains": jsonList{chain},
+	}
 }
 
 func unixSocketPath(dir string, l *pair.Listener) string { return filepath.Join(dir, l.Name+".sock") }
 
 func proxyProtocolFilter(rules jsonList) jsonObject {
-	return typedExtension("envoy.filters.listener.proxy_protocol", "envoy.extensions.filters.listener.proxy_protocol.v3.ProxyProtocol",
+	return typedExtension("envoy.filters.listener.proxy_protocol",
+		"envoy.extensions.filters.listener.proxy_protocol.v3.ProxyProtocol",
 		jsonObject{"allow_requests_without_proxy_protocol": true, "rules": rules})
 }
 
 func transportSocket(certificates string) jsonObject {
 	file := func(name string) jsonObject { return jsonObject{"filename": certificates + "/" + name} }
-	return typedExtension("envoy.transport_sockets.tls", "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext", jsonObject{
-		"require_client_certificate": false,
-		"common_tls_context": jsonObject{
-			"tls_certificates":   jsonList{jsonObject{"certificate_chain": file(serverCertFile), "private_key": file(serverKeyFile)}},
-			"validation_context": jsonObject{"trusted_ca": file(rootCertFile)},
-		},
-	})
+	return typedExtension("envoy.transport_sockets.tls",
+		"envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext", jsonObject{
+			"require_client_certificate": false,
+			"common_tls_context": jsonObject{
+				"tls_certificates": jsonList{
+					jsonObject{"certificate_chain": file(serverCertFile), "private_key": file(serverKeyFile)},
+				},
+				"validation_context": jsonObject{"trusted_ca": file(rootCertFile)},
+			},
+		})
 }
 
 // manager is the connection manager, with Istio's settings for a mode of normalisation.
@@ -112,32 +123,42 @@ func connectionManager(l *pair.Listener, routes string) jsonObject {
 		escapedSlashes = "UNESCAPE_AND_FORWARD"
 	}
 	filters := jsonList{
-		typedExtension("claims", "envoy.extensions.filters.http.header_to_metadata.v3.Config", jsonObject{"request_rules": jsonList{
-			metadataRule(pair.ClaimsHeader, pair.JWTNamespace, pair.JWTPayload), metadataRule(pair.OtherHeader, pair.OtherNamespace, pair.OtherKey),
-		}}),
-		typedExtension("state", "envoy.extensions.filters.http.set_filter_state.v3.Config", jsonObject{"on_request_headers": jsonList{
-			filterStateRule(pair.PrincipalHeader, authz.PeerPrincipal, "envoy.string"), filterStateRule(pair.AddressHeader, pair.AddressKey, "envoy.network.ip"), peerAddressRule(),
-		}}),
+		typedExtension("claims", "envoy.extensions.filters.http.header_to_metadata.v3.Config",
+			jsonObject{"request_rules": jsonList{
+				metadataRule(pair.ClaimsHeader, pair.JWTNamespace, pair.JWTPayload),
+				metadataRule(pair.OtherHeader, pair.OtherNamespace, pair.OtherKey),
+			}}),
+		typedExtension("state", "envoy.extensions.filters.http.set_filter_state.v3.Config",
+			jsonObject{"on_request_headers": jsonList{
+				filterStateRule(pair.PrincipalHeader, authz.PeerPrincipal, "envoy.string"),
+				filterStateRule(pair.AddressHeader, pair.AddressKey, "envoy.network.ip"), peerAddressRule(),
+			}}),
 	}
 	for i := range pair.MaxFilters {
 		filters = append(filters, typedExtension(filterName(i), "envoy.extensions.filters.http.rbac.v3.RBAC", nil))
 	}
-	filters = append(filters, typedExtension("envoy.filters.http.router", "envoy.extensions.filters.http.router.v3.Router", nil))
+	filters = append(filters,
+		typedExtension("envoy.filters.http.router", "envoy.extensions.filters.http.router.v3.Router", nil))
 	return jsonObject{
-		"stat_prefix":                       l.Name,
-		"generate_request_id":               false,
-		"http_protocol_options":             jsonObject{"allow_custom_methods": true},
-		"normalize_path":                    l.PathNormalization.Normalize,
-		"merge_slashes":                     l.PathNormalization.MergeSlashes,
-		"path_with_escaped_slashes_action":  escapedSlashes,
-		"use_remote_address":                l.UseRemoteAddress,
-		"xff_num_trusted_hops":              l.TrustedHops,
-		"rds":                               jsonObject{"route_config_name": "routes", "config_source": jsonObject{"path_config_source": jsonObject{"path": routes}}},
-		"http_filters":                      filters,
-		"max_request_headers_kb":            96,
-		"request_headers_timeout":           "0s",
-		"stream_idle_timeout":               "0s",
-		"local_reply_config":                jsonObject{"mappers": jsonList{jsonObject{"filter": matchAllFilter(), "headers_to_add": echoHeaders}}},
+		"stat_prefix":                      l.Name,
+		"generate_request_id":              false,
+		"http_protocol_options":            jsonObject{"allow_custom_methods": true},
+		"normalize_path":                   l.PathNormalization.Normalize,
+		"merge_slashes":                    l.PathNormalization.MergeSlashes,
+		"path_with_escaped_slashes_action": escapedSlashes,
+		"use_remote_address":               l.UseRemoteAddress,
+		"xff_num_trusted_hops":             l.TrustedHops,
+		"rds": jsonObject{
+			"route_config_name": "routes",
+			"config_source":     jsonObject{"path_config_source": jsonObject{"path": routes}},
+		},
+		"http_filters":            filters,
+		"max_request_headers_kb":  96,
+		"request_headers_timeout": "0s",
+		"stream_idle_timeout":     "0s",
+		"local_reply_config": jsonObject{
+			"mappers": jsonList{jsonObject{"filter": matchAllFilter(), "headers_to_add": echoHeaders}},
+		},
 		"always_set_request_id_in_response": false,
 	}
 }
@@ -146,7 +167,13 @@ func filterName(i int) string { return fmt.Sprint("rbac", i) }
 
 // everything is a filter of access logs, and of local replies, that all pass.
 func matchAllFilter() jsonObject {
-	return jsonObject{"status_code_filter": jsonObject{"comparison": jsonObject{"op": "GE", "value": jsonObject{"default_value": 0, "runtime_key": "differential.none"}}}}
+	return jsonObject{
+		"status_code_filter": jsonObject{
+			"comparison": jsonObject{
+				"op": "GE", "value": jsonObject{"default_value": 0, "runtime_key": "differential.none"},
+			},
+		},
+	}
 }
 
 func metadataRule(header, namespace, key string) jsonObject {
@@ -159,13 +186,17 @@ func metadataRule(header, namespace, key string) jsonObject {
 func peerAddressRule() jsonObject {
 	return jsonObject{
 		"object_key": authz.PeerDirectRemoteIP, "factory_key": "envoy.network.ip",
-		"format_string": jsonObject{"text_format_source": jsonObject{"inline_string": "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"}},
+		"format_string": jsonObject{
+			"text_format_source": jsonObject{"inline_string": "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"},
+		},
 	}
 }
 
 func filterStateRule(header, key, factory string) jsonObject {
 	return jsonObject{
 		"object_key": key, "factory_key": factory, "skip_if_empty": true,
-		"format_string": jsonObject{"omit_empty_values": true, "text_format_source": jsonObject{"inline_string": "%REQ(" + header + ")%"}},
+		"format_string": jsonObject{
+			"omit_empty_values": true, "text_format_source": jsonObject{"inline_string": "%REQ(" + header + ")%"},
+		},
 	}
 }

@@ -60,7 +60,9 @@ func (c *Conn) handshake(ctx context.Context) error {
 	if !c.spec.Listener.TLS {
 		return nil
 	}
-	config := &tls.Config{ServerName: c.spec.ServerName, InsecureSkipVerify: true} //nolint:gosec // whose server it is does not matter here
+	config := &tls.Config{
+		ServerName: c.spec.ServerName, InsecureSkipVerify: true,
+	} //nolint:gosec // whose server it is does not matter here
 	if c.spec.Client != nil {
 		cert, err := c.envoy.clientCert(c.spec.Client)
 		if err != nil {
@@ -101,7 +103,8 @@ func proxyHeader(source, destination netip.AddrPort, fields []proxyTLV) []byte {
 	body = binary.BigEndian.AppendUint16(body, source.Port())
 	body = binary.BigEndian.AppendUint16(body, destination.Port())
 	for _, f := range fields {
-		body = append(binary.BigEndian.AppendUint16(append(body, f.kind), uint16(len(f.value))), f.value...) //nolint:gosec // short
+		body = append(binary.BigEndian.AppendUint16(append(body, f.kind), uint16(len(f.value))),
+			f.value...) //nolint:gosec // short
 	}
 	b := append([]byte("\r\n\r\n\x00\r\nQUIT\n"), 0x21, family)
 	return append(binary.BigEndian.AppendUint16(b, uint16(len(body))), body...) //nolint:gosec // short

@@ -151,7 +151,8 @@ func (e *Envoy) awaitGeneration(ctx context.Context, l *pair.Listener, logged in
 		select {
 		case <-time.After(5 * time.Millisecond):
 		case <-ctx.Done():
-			return fmt.Errorf("envoy has not taken generation %d: %w\n%s", e.generation, ctx.Err(), logTail(e.process.Log()))
+			return fmt.Errorf("envoy has not taken generation %d: %w\n%s", e.generation, ctx.Err(),
+				logTail(e.process.Log()))
 		}
 	}
 }

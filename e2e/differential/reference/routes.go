@@ -30,7 +30,10 @@ func marshalRoutes(sets []*pair.Set, generation int) ([]byte, error) {
 		return err
 	}
 	for i, s := range sets {
-		r := &routev3.Route{Metadata: &corev3.Metadata{FilterMetadata: pair.RouteMetadata()}, TypedPerFilterConfig: map[string]*anypb.Any{}}
+		r := &routev3.Route{
+			Metadata:             &corev3.Metadata{FilterMetadata: pair.RouteMetadata()},
+			TypedPerFilterConfig: map[string]*anypb.Any{},
+		}
 		for k := range s.Filters {
 			a, err := anypb.New(&httpv3.RBACPerRoute{Rbac: s.HTTPFilterConfig(k)})
 			if err != nil {
@@ -51,13 +54,19 @@ func marshalRoutes(sets []*pair.Set, generation int) ([]byte, error) {
 	}
 	config, err := anypb.New(&routev3.RouteConfiguration{Name: "routes", VirtualHosts: []*routev3.VirtualHost{{
 		Name: "all", Domains: []string{"*"},
-		Matcher: &xdsmatcherv3.Matcher{MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
-			Input:    &xdscorev3.TypedExtensionConfig{Name: "set", TypedConfig: input},
-			TreeType: &xdsmatcherv3.Matcher_MatcherTree_ExactMatchMap{ExactMatchMap: &xdsmatcherv3.Matcher_MatcherTree_MatchMap{Map: routes}},
-		}}},
+		Matcher: &xdsmatcherv3.Matcher{
+			MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
+				Input: &xdscorev3.TypedExtensionConfig{Name: "set", TypedConfig: input},
+				TreeType: &xdsmatcherv3.Matcher_MatcherTree_ExactMatchMap{
+					ExactMatchMap: &xdsmatcherv3.Matcher_MatcherTree_MatchMap{Map: routes},
+				},
+			}},
+		},
 	}}})
 	if err != nil {
 		return nil, err
 	}
-	return proto.Marshal(&discoveryv3.DiscoveryResponse{VersionInfo: strconv.Itoa(generation), Resources: []*anypb.Any{config}})
+	return proto.Marshal(&discoveryv3.DiscoveryResponse{
+		VersionInfo: strconv.Itoa(generation), Resources: []*anypb.Any{config},
+	})
 }

@@ -100,7 +100,8 @@ func (s *Session) probeEcho(port uint16, id int) (bool, error) {
 	if s.Request.Principal != "" {
 		fields = append(fields, proxyTLV{principalTLVType, s.Request.Principal})
 	}
-	source := netip.AddrPortFrom(s.Conn.ProxySource.Addr(), firstSourcePort+uint16(s.SetIndex)) //nolint:gosec // a few hundred sets
+	source := netip.AddrPortFrom(s.Conn.ProxySource.Addr(),
+		firstSourcePort+uint16(s.SetIndex)) //nolint:gosec // a few hundred sets
 	if _, err := c.Write(append(proxyHeader(source, s.Conn.ProxyDestination, fields), 'x')); err != nil {
 		return false, err
 	}
@@ -114,12 +115,15 @@ func (s *Session) probeEcho(port uint16, id int) (bool, error) {
 func tcpBootstrap(sets []*pair.Set, log string) ([]byte, error) {
 	var chains jsonList
 	for i, s := range sets {
-		filters := jsonList{typedExtension("state", "envoy.extensions.filters.network.set_filter_state.v3.Config", jsonObject{"on_new_connection": jsonList{jsonObject{
-			"object_key": authz.PeerPrincipal, "factory_key": "envoy.string", "skip_if_empty": true,
-			"format_string": jsonObject{"omit_empty_values": true, "text_format_source": jsonObject{
-				"inline_string": "%DYNAMIC_METADATA(" + tlvNamespace + ":" + authz.PeerPrincipal + ")%",
-			}},
-		}, peerAddressRule()}})}
+		filters := jsonList{
+			typedExtension("state", "envoy.extensions.filters.network.set_filter_state.v3.Config",
+				jsonObject{"on_new_connection": jsonList{jsonObject{
+					"object_key": authz.PeerPrincipal, "factory_key": "envoy.string", "skip_if_empty": true,
+					"format_string": jsonObject{"omit_empty_values": true, "text_format_source": jsonObject{
+						"inline_string": "%DYNAMIC_METADATA(" + tlvNamespace + ":" + authz.PeerPrincipal + ")%",
+					}},
+				}, peerAddressRule()}}),
+		}
 		for k := range s.Filters {
 			b, err := protojson.Marshal(s.NetworkFilterConfig(k))
 			if err != nil {
@@ -129,13 +133,19 @@ func tcpBootstrap(sets []*pair.Set, log string) ([]byte, error) {
 			if err := json.Unmarshal(b, &config); err != nil {
 				return nil, err
 			}
-			filters = append(filters, typedExtension(filterName(k), "envoy.extensions.filters.network.rbac.v3.RBAC", config))
+			filters = append(filters,
+				typedExtension(filterName(k), "envoy.extensions.filters.network.rbac.v3.RBAC", config))
 		}
 		filters = append(filters, typedExtension("echo", "envoy.extensions.filters.network.echo.v3.Echo", nil))
-		chains = append(chains, jsonObject{"name": strconv.Itoa(i), "filters": filters, "filter_chain_match": jsonObject{"source_ports": jsonList{firstSourcePort + i}}})
+		chains = append(chains, jsonObject{
+			"name": strconv.Itoa(i), "filters": filters,
+			"filter_chain_match": jsonObject{"source_ports": jsonList{firstSourcePort + i}},
+		})
 	}
 	field := func(kind int, key string) jsonObject {
-		return jsonObject{"tlv_type": kind, "on_tlv_present": jsonObject{"metadata_namespace": tlvNamespace, "key": key}}
+		return jsonObject{
+			"tlv_type": kind, "on_tlv_present": jsonObject{"metadata_namespace": tlvNamespace, "key": key},
+		}
 	}
 	return json.Marshal(jsonObject{
 		"node": jsonObject{"id": "reference", "cluster": "differential"},
@@ -144,14 +154,20 @@ func tcpBootstrap(sets []*pair.Set, log string) ([]byte, error) {
 		}}}},
 		"static_resources": jsonObject{"listeners": jsonList{jsonObject{
 			"name": "tcp", "address": wildcardAddress(), "filter_chains": chains,
-			"listener_filters": jsonList{proxyProtocolFilter(jsonList{field(principalTLVType, authz.PeerPrincipal), field(sessionTLVType, sessionKey)})},
-			"access_log": jsonList{typedExtension("file", "envoy.extensions.access_loggers.file.v3.FileAccessLog", jsonObject{
-				"path": log, "log_format": jsonObject{"json_format": jsonObject{
-					"session": "%DYNAMIC_METADATA(" + tlvNamespace + ":" + sessionKey + ")%",
-					"details": "%CONNECTION_TERMINATION_DETAILS%",
-					"rbac":    "%DYNAMIC_METADATA(envoy.filters.network.rbac)%",
-				}},
-			})},
+			"listener_filters": jsonList{
+				proxyProtocolFilter(jsonList{
+					field(principalTLVType, authz.PeerPrincipal), field(sessionTLVType, sessionKey),
+				}),
+			},
+			"access_log": jsonList{
+				typedExtension("file", "envoy.extensions.access_loggers.file.v3.FileAccessLog", jsonObject{
+					"path": log, "log_format": jsonObject{"json_format": jsonObject{
+						"session": "%DYNAMIC_METADATA(" + tlvNamespace + ":" + sessionKey + ")%",
+						"details": "%CONNECTION_TERMINATION_DETAILS%",
+						"rbac":    "%DYNAMIC_METADATA(envoy.filters.network.rbac)%",
+					}},
+				}),
+			},
 		}}},
 	})
 }

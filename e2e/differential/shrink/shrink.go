@@ -123,12 +123,16 @@ func smallerPermissions(m *rbacv3.Permission) []*rbacv3.Permission {
 	case *rbacv3.Permission_AndRules:
 		out = append(out, rule.AndRules.GetRules()...)
 		for _, list := range smallerLists(rule.AndRules.GetRules(), smallerPermissions) {
-			out = append(out, &rbacv3.Permission{Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: list}}})
+			out = append(out, &rbacv3.Permission{
+				Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: list}},
+			})
 		}
 	case *rbacv3.Permission_OrRules:
 		out = append(out, rule.OrRules.GetRules()...)
 		for _, list := range smallerLists(rule.OrRules.GetRules(), smallerPermissions) {
-			out = append(out, &rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: list}}})
+			out = append(out, &rbacv3.Permission{
+				Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: list}},
+			})
 		}
 	case *rbacv3.Permission_NotRule:
 		out = append(out, rule.NotRule)
@@ -148,12 +152,16 @@ func smallerPrincipals(m *rbacv3.Principal) []*rbacv3.Principal {
 	case *rbacv3.Principal_AndIds:
 		out = append(out, id.AndIds.GetIds()...)
 		for _, list := range smallerLists(id.AndIds.GetIds(), smallerPrincipals) {
-			out = append(out, &rbacv3.Principal{Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{Ids: list}}})
+			out = append(out, &rbacv3.Principal{
+				Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{Ids: list}},
+			})
 		}
 	case *rbacv3.Principal_OrIds:
 		out = append(out, id.OrIds.GetIds()...)
 		for _, list := range smallerLists(id.OrIds.GetIds(), smallerPrincipals) {
-			out = append(out, &rbacv3.Principal{Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: list}}})
+			out = append(out, &rbacv3.Principal{
+				Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: list}},
+			})
 		}
 	case *rbacv3.Principal_NotId:
 		out = append(out, id.NotId)

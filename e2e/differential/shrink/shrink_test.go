@@ -46,7 +46,8 @@ func TestShrink(t *testing.T) {
 		if !faulty(got) {
 			t.Fatal("what is left does not fail")
 		}
-		if len(got.Request.HeaderLines) > 0 || got.Request.Target != "/%" || got.Request.Claims != nil || countPolicies(got.Set) > 1 {
+		if len(got.Request.HeaderLines) > 0 || got.Request.Target != "/%" || got.Request.Claims != nil ||
+			countPolicies(got.Set) > 1 {
 			t.Errorf("stream %d: left are %d policies, %+v", i, countPolicies(got.Set), got.Request)
 		}
 	}

@@ -14,5 +14,6 @@ import (
 )
 
 // Set is the error of setting the environment, nil for success.
-var SetenvErr = errors.Join(os.Setenv("PILOT_ENABLE_AMBIENT", "true"), os.Setenv("ENABLE_WILDCARD_HOST_SERVICE_ENTRIES_FOR_TLS", "true"),
+var SetenvErr = errors.Join(os.Setenv("PILOT_ENABLE_AMBIENT", "true"),
+	os.Setenv("ENABLE_WILDCARD_HOST_SERVICE_ENTRIES_FOR_TLS", "true"),
 	os.Setenv("PILOT_JWT_ENABLE_REMOTE_JWKS", "hybrid"), os.Setenv("XDS_AUTH_PLAINTEXT", "true"))

@@ -54,7 +54,8 @@ func startPod(t *testing.T, s *sidebyside.Side, addr string) *podProcess {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait() // it was killed
 	})
-	testutil.NoError(t, json.NewEncoder(in).Encode(podConfig{Address: addr + ":15008", Cert: id.Certificate[0], Key: key}))
+	testutil.NoError(t,
+		json.NewEncoder(in).Encode(podConfig{Address: addr + ":15008", Cert: id.Certificate[0], Key: key}))
 	_, err = io.ReadFull(out, make([]byte, 1)) // it listens
 	testutil.NoError(t, err)
 	return &podProcess{netip.MustParseAddr(addr), cmd}
@@ -81,7 +82,9 @@ func servePod() error {
 		Certificates: []tls.Certificate{{Certificate: [][]byte{o.Cert}, PrivateKey: key}},
 		MinVersion:   tls.VersionTLS13, NextProtos: []string{"h2"}, ClientAuth: tls.RequireAnyClientCert,
 	}
-	sidebyside.ServeHBONE(l, config, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { sidebyside.AcceptTunnel(w, r, serveOK) }))
+	sidebyside.ServeHBONE(l, config, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		sidebyside.AcceptTunnel(w, r, serveOK)
+	}))
 	return errors.New("the listener is closed")
 }
 

@@ -107,7 +107,8 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 		}
 	})
 	type podFault struct{ begin, end func(*podProcess) error }
-	dead, stopped := podFault{(*podProcess).dropPackets, (*podProcess).restorePackets}, podFault{(*podProcess).freeze, (*podProcess).thaw}
+	dead, stopped := podFault{(*podProcess).dropPackets, (*podProcess).restorePackets},
+		podFault{(*podProcess).freeze, (*podProcess).thaw}
 	for _, tt := range []struct {
 		name string
 		pods []podFault
@@ -142,7 +143,8 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 			if ours, theirs := slow[lab.Waypoint], slow[lab.Envoy]; ours >= 0.005 || ours > 0 && ours >= theirs {
 				t.Errorf("%.2f %% of our requests are slow, %.2f %% of Envoy's", 100*ours, 100*theirs)
 			}
-			for end := time.Now().Add(20 * time.Second); countUnresponsive(t, lab.Waypoint) > 0; time.Sleep(100 * time.Millisecond) {
+			for end := time.Now().Add(20 * time.Second); countUnresponsive(t,
+				lab.Waypoint) > 0; time.Sleep(100 * time.Millisecond) {
 				if time.Now().After(end) {
 					t.Fatal("endpoints that answer again are still avoided")
 				}

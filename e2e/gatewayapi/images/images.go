@@ -30,7 +30,9 @@ var (
 )
 
 // Metrics is the program of [Prometheus].
-var PrometheusProgram = lab.Program{Name: "prometheus", Package: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus"}
+var PrometheusProgram = lab.Program{
+	Name: "prometheus", Package: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus",
+}
 
 // Programs are those that [lab.Main] has to build, with or without those of [Envoy].
 func Programs(withEnvoy bool) []lab.Program {
@@ -61,14 +63,18 @@ func Echo(ctx context.Context) (runner.Image, error) {
 		return runner.Image{}, err
 	}
 	return withSharedLibraries(runner.Image{Entrypoint: []string{"/usr/local/bin/server"}, Files: map[string]string{
-		"/usr/local/bin/server": echoServerProgram.Path(), "/usr/local/bin/client": echoClientProgram.Path(), "/cert.crt": filepath.Join(certificates, "cert-chain.pem"),
-		"/cert.key": filepath.Join(certificates, "key.pem"), "/root-cert.pem": filepath.Join(certificates, "root-cert.pem"),
+		"/usr/local/bin/server": echoServerProgram.Path(), "/usr/local/bin/client": echoClientProgram.Path(),
+		"/cert.crt":      filepath.Join(certificates, "cert-chain.pem"),
+		"/cert.key":      filepath.Join(certificates, "key.pem"),
+		"/root-cert.pem": filepath.Join(certificates, "root-cert.pem"),
 	}})
 }
 
 // Basic returns the Gateway API's echo server, which says 200 to everything. Its ports are variables of its environment.
 func EchoBasic(env ...string) (runner.Image, error) {
-	return withSharedLibraries(runner.Image{Entrypoint: []string{"/echo-basic"}, Files: map[string]string{"/echo-basic": echoBasicProgram.Path()}, Env: env})
+	return withSharedLibraries(runner.Image{
+		Entrypoint: []string{"/echo-basic"}, Files: map[string]string{"/echo-basic": echoBasicProgram.Path()}, Env: env,
+	})
 }
 
 // Envoy returns Istio's image of a proxy: its agent, and a stock Envoy.
@@ -81,15 +87,19 @@ func Envoy(ctx context.Context) (runner.Image, error) {
 	if err != nil {
 		return runner.Image{}, err
 	}
-	return withSharedLibraries(runner.Image{Entrypoint: []string{"/usr/local/bin/pilot-agent"}, Files: map[string]string{
-		"/usr/local/bin/pilot-agent": pilotAgentProgram.Path(), "/usr/local/bin/envoy": stockEnvoyProgram.Path(), "/usr/local/bin/stock-envoy": binary,
-		"/var/lib/istio/envoy/envoy_bootstrap_tmpl.json": bootstrap,
-	}})
+	return withSharedLibraries(runner.Image{Entrypoint: []string{"/usr/local/bin/pilot-agent"},
+		Files: map[string]string{
+			"/usr/local/bin/pilot-agent": pilotAgentProgram.Path(), "/usr/local/bin/envoy": stockEnvoyProgram.Path(),
+			"/usr/local/bin/stock-envoy":                     binary,
+			"/var/lib/istio/envoy/envoy_bootstrap_tmpl.json": bootstrap,
+		}})
 }
 
 // Prometheus returns what collects metrics and is asked for them.
 func Prometheus() (runner.Image, error) {
-	return withSharedLibraries(runner.Image{Entrypoint: []string{"/bin/prometheus"}, Files: map[string]string{"/bin/prometheus": PrometheusProgram.Path()}})
+	return withSharedLibraries(runner.Image{
+		Entrypoint: []string{"/bin/prometheus"}, Files: map[string]string{"/bin/prometheus": PrometheusProgram.Path()},
+	})
 }
 
 // linked adds the libraries that an image's programs are linked with.

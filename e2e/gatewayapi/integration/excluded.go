@@ -8,12 +8,25 @@ var excludedTests = []struct {
 	Tests []string
 }{
 	{"Requires sidecar injection", []string{
-		"TestDirect", "TestServiceRestart", "TestZtunnelRestart", "TestWaypointWithInvalidBackend", "TestWaypointWithSidecarBackend", "TestSidecarXFCCClientIdentity",
-		"TestEastWestServerFirst", "TestEastWestClientFirst", "TestNorthSouth", "TestServiceEntryVisibility", "TestTraffic",
+		"TestDirect", "TestServiceRestart", "TestZtunnelRestart", "TestWaypointWithInvalidBackend",
+		"TestWaypointWithSidecarBackend", "TestSidecarXFCCClientIdentity",
+		"TestEastWestServerFirst", "TestEastWestClientFirst", "TestNorthSouth",
+		"TestServiceEntryVisibility", "TestTraffic",
 	}},
-	{"Requires multiple clusters", []string{"TestMulticlusterFailover", "TestIngressToRemoteSidecar", "TestEastWestGatewayTLSRoute", "TestEastWestGatewaySidecarAutoPassthrough"}},
-	{"Tests ztunnel's pod, metrics or admin port", []string{"TestZtunnelConfig", "TestZtunnelSecureMetrics", "TestL4Telemetry", "TestServiceDynamicEnroll"}},
-	{"Downloads plugins from an external registry", []string{"TestWasmPluginConfigurations", "TestTrafficExtension_WasmConfigurations"}},
+	{
+		"Requires multiple clusters", []string{
+			"TestMulticlusterFailover", "TestIngressToRemoteSidecar", "TestEastWestGatewayTLSRoute",
+			"TestEastWestGatewaySidecarAutoPassthrough",
+		},
+	},
+	{
+		"Tests ztunnel's pod, metrics or admin port",
+		[]string{"TestZtunnelConfig", "TestZtunnelSecureMetrics", "TestL4Telemetry", "TestServiceDynamicEnroll"},
+	},
+	{
+		"Downloads plugins from an external registry",
+		[]string{"TestWasmPluginConfigurations", "TestTrafficExtension_WasmConfigurations"},
+	},
 	{"Tests only ztunnel, and is slow", []string{"TestPeerAuthentication"}},
 	{"Uses an ingress gateway instead of a waypoint", []string{"TestSimpleHTTPSandwich"}},
 	{"Run separately as the [Gateway API suite](gateway-api-conformance.md)", []string{"TestGatewayConformance"}},

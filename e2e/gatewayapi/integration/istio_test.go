@@ -24,7 +24,8 @@ import (
 var (
 	proxyName   = flag.String("proxy", "gowaypoint", "whose waypoint is tried: gowaypoint or envoy")
 	testPattern = flag.String("which", "", "Istio's tests, as for go test -run; empty: all that are not left out")
-	reportDir   = flag.String("reports", "", "the folder that gets what became of each test; empty: the run fails if one does")
+	reportDir   = flag.String("reports", "",
+		"the folder that gets what became of each test; empty: the run fails if one does")
 )
 
 // envTests tells the process inside the lab where Istio's compiled tests are.
@@ -38,7 +39,8 @@ func TestMain(m *testing.M) {
 	}
 	dir, err := os.MkdirTemp("", "istio-tests-")
 	if err == nil {
-		err = errors.Join(images.Download(context.Background(), true), compileIstioTests(dir), os.Setenv(testBinaryEnv, filepath.Join(dir, "tests")))
+		err = errors.Join(images.Download(context.Background(), true), compileIstioTests(dir),
+			os.Setenv(testBinaryEnv, filepath.Join(dir, "tests")))
 	}
 	code := 1
 	if err == nil {
@@ -61,7 +63,8 @@ func compileIstioTests(dir string) error {
 			return err
 		}
 	}
-	cmd := exec.Command("go", "test", "-modfile="+filepath.Join(dir, "go.mod"), "-mod=mod", "-tags=integ", "-vet=off", "-ldflags=-s -w", //nolint:noctx // go test has a limit
+	cmd := exec.Command("go", "test", "-modfile="+filepath.Join(dir, "go.mod"), "-mod=mod", "-tags=integ", "-vet=off",
+		"-ldflags=-s -w", //nolint:noctx // go test has a limit
 		"-c", "-o", filepath.Join(dir, "tests"), "istio.io/istio/"+SuitePath)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	return cmd.Run()
@@ -76,7 +79,8 @@ var installValues = []string{
 // settings are variables of istiod's environment, for the same reason. The last one has the ingress gateway take the tests' Gateways: istiod, which made it, would
 // leave them out, unlike for one that was installed.
 var istiodEnv = []string{
-	"ENABLE_WILDCARD_HOST_SERVICE_ENTRIES_FOR_TLS=true", "PILOT_ENABLE_ALPHA_GATEWAY_API=true", "PILOT_ENABLE_STRICT_GATEWAY_MERGING=false",
+	"ENABLE_WILDCARD_HOST_SERVICE_ENTRIES_FOR_TLS=true", "PILOT_ENABLE_ALPHA_GATEWAY_API=true",
+	"PILOT_ENABLE_STRICT_GATEWAY_MERGING=false",
 }
 
 // waypoints has istiod take our image for waypoints alone: other gateways stay Envoy's.
@@ -100,10 +104,12 @@ func TestIstio(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		*testPattern = "^(" + strings.Join(slices.DeleteFunc(tests, func(name string) bool { return ExclusionReason(name) != "" }), "|") + ")$"
+		*testPattern = "^(" + strings.Join(slices.DeleteFunc(tests,
+			func(name string) bool { return ExclusionReason(name) != "" }), "|") + ")$"
 	}
 	l, err := lab.StartWith(ctx, lab.Options{
-		CaptureTraffic: true, Images: substituteImages(ctx, t), InstallValues: append(installValues, "values.global.proxy.image="+images.EnvoyImageName), IstiodEnv: istiodEnv,
+		CaptureTraffic: true, Images: substituteImages(ctx, t),
+		InstallValues: append(installValues, "values.global.proxy.image="+images.EnvoyImageName), IstiodEnv: istiodEnv,
 	}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
@@ -120,8 +126,10 @@ func TestIstio(t *testing.T) {
 		t.Fatal(err)
 	}
 	work := t.TempDir()
-	cmd := exec.CommandContext(ctx, os.Getenv(testBinaryEnv), "-test.v", "-test.run="+*testPattern, "-test.timeout=24m", //nolint:gosec // compiled above
-		"--istio.test.kube.config="+kubeconfig, "--istio.test.kube.deploy=false", "--istio.test.hub=gowaypoint.lab", "--istio.test.tag=test",
+	cmd := exec.CommandContext(ctx, os.Getenv(testBinaryEnv), "-test.v", "-test.run="+*testPattern,
+		"-test.timeout=24m", //nolint:gosec // compiled above
+		"--istio.test.kube.config="+kubeconfig, "--istio.test.kube.deploy=false", "--istio.test.hub=gowaypoint.lab",
+		"--istio.test.tag=test",
 		"--istio.test.work_dir="+work)
 	cmd.Dir = source
 	// A program that is built with -trimpath does not know where its source is.

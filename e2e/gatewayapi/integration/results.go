@@ -35,7 +35,9 @@ func (r *Results) Write(p []byte) (int, error) {
 	r.partialLine = lines[len(lines)-1]
 	for _, line := range lines[:len(lines)-1] {
 		if found := testStatusLine.FindStringSubmatch(line); found != nil {
-			r.outcomes[found[2]] = map[string]string{"PASS": OutcomePass, "SKIP": OutcomeSkip, "FAIL": OutcomeFail, "": OutcomeFail}[found[1]]
+			r.outcomes[found[2]] = map[string]string{
+				"PASS": OutcomePass, "SKIP": OutcomeSkip, "FAIL": OutcomeFail, "": OutcomeFail,
+			}[found[1]]
 		}
 	}
 	return len(p), nil

@@ -29,7 +29,10 @@ func TestOutcomes(t *testing.T) {
 === RUN   TestCutShort
 panic: a sidecar was wanted
 `
-	want := map[string]string{"TestStripIstioExtensions": OutcomePass, "TestCases": OutcomePass, "TestNothing": OutcomeSkip, "TestSkipped": OutcomeSkip, "TestBad": OutcomeFail, "TestCutShort": OutcomeFail}
+	want := map[string]string{
+		"TestStripIstioExtensions": OutcomePass, "TestCases": OutcomePass, "TestNothing": OutcomeSkip,
+		"TestSkipped": OutcomeSkip, "TestBad": OutcomeFail, "TestCutShort": OutcomeFail,
+	}
 	var r Results
 	if _, err := io.Copy(&r, iotest.HalfReader(strings.NewReader(output))); err != nil {
 		t.Fatal(err)

@@ -73,7 +73,9 @@ func run(file, data, listen string) error {
 
 // answers are those of Prometheus's HTTP API.
 func newAPIHandler(db *tsdb.DB) http.Handler {
-	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute})
+	engine := promql.NewEngine(promql.EngineOpts{
+		MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute,
+	})
 	mux := http.NewServeMux()
 	for _, path := range []string{"/-/ready", "/-/healthy", "/-/reload"} {
 		mux.HandleFunc(path, func(http.ResponseWriter, *http.Request) {})
@@ -101,5 +103,7 @@ func runInstantQuery(ctx context.Context, engine *promql.Engine, db *tsdb.DB, te
 		return nil, result.Err
 	}
 	data, err := json.Marshal(result.Value) // before Close takes it back
-	return map[string]any{"status": "success", "data": map[string]any{"resultType": result.Value.Type(), "result": json.RawMessage(data)}}, err
+	return map[string]any{
+		"status": "success", "data": map[string]any{"resultType": result.Value.Type(), "result": json.RawMessage(data)},
+	}, err
 }

@@ -26,7 +26,8 @@ func startXDSRelay(socket, from string) error {
 		return err
 	}
 	server := grpc.NewServer(grpc.MaxRecvMsgSize(math.MaxInt32))
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, adsRelay{client: discoveryv3.NewAggregatedDiscoveryServiceClient(conn)})
+	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server,
+		adsRelay{client: discoveryv3.NewAggregatedDiscoveryServiceClient(conn)})
 	go func() {
 		fmt.Fprintln(os.Stderr, "stock: relay:", server.Serve(listener))
 		os.Exit(1)
@@ -40,7 +41,9 @@ type adsRelay struct {
 	client discoveryv3.AggregatedDiscoveryServiceClient
 }
 
-func (a adsRelay) DeltaAggregatedResources(envoy discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer) error {
+func (a adsRelay) DeltaAggregatedResources(
+	envoy discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer,
+) error {
 	istiod, err := a.client.DeltaAggregatedResources(envoy.Context())
 	if err != nil {
 		return err

@@ -16,7 +16,8 @@ import (
 // What istiod sends a waypoint keeps everything but what only Istio's Envoy has.
 func TestStripIstioExtensions(t *testing.T) {
 	r, err := testmesh.Config{
-		Listen: netip.MustParseAddr("10.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr("10.0.0.2"), Port: testmesh.HTTP,
+		Listen: netip.MustParseAddr("10.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"),
+		Pod: netip.MustParseAddr("10.0.0.2"), Port: testmesh.HTTP,
 	}.Resources()
 	if err != nil {
 		t.Fatal(err)
@@ -46,10 +47,13 @@ func TestStripIstioExtensions(t *testing.T) {
 	}
 	for _, gone := range []string{"istio.stats", "io.istio.http.peer_metadata", "istio.hashable_string"} {
 		if !strings.Contains(before, gone) || strings.Contains(after, gone) {
-			t.Errorf("%s: in what istiod sends: %v, in what Envoy gets: %v", gone, strings.Contains(before, gone), strings.Contains(after, gone))
+			t.Errorf("%s: in what istiod sends: %v, in what Envoy gets: %v", gone, strings.Contains(before, gone),
+				strings.Contains(after, gone))
 		}
 	}
-	for _, kept := range []string{"envoy.filters.http.rbac", "envoy.filters.http.router", "connect_authority", "envoy.string"} {
+	for _, kept := range []string{
+		"envoy.filters.http.rbac", "envoy.filters.http.router", "connect_authority", "envoy.string",
+	} {
 		if !strings.Contains(after, kept) {
 			t.Errorf("%s does not reach Envoy", kept)
 		}

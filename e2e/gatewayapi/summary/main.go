@@ -44,7 +44,8 @@ func run(out, dir string) error {
 	}
 	var ours, envoy proxyResults
 	for name, into := range map[string]any{
-		"gowaypoint": &ours.ConformanceReport, "gowaypoint-tests": &ours.outcomes, "envoy": &envoy.ConformanceReport, "envoy-tests": &envoy.outcomes,
+		"gowaypoint": &ours.ConformanceReport, "gowaypoint-tests": &ours.outcomes, "envoy": &envoy.ConformanceReport,
+		"envoy-tests": &envoy.outcomes,
 	} {
 		file := filepath.Join(dir, name+".yaml")
 		text, err := os.ReadFile(file) //nolint:gosec // the user's
@@ -71,7 +72,8 @@ func renderPage(ours, envoy *proxyResults) (string, error) {
 	var b strings.Builder
 	err = t.Execute(&b, map[string]any{
 		"Version": ours.GatewayAPIVersion, "Channel": ours.GatewayAPIChannel,
-		"Profiles": profileRows(ours, envoy), "Tests": testRows(ours, envoy), "Shared": sharedFailures(ours, envoy), "Unsupported": unsupportedFeatures(ours),
+		"Profiles": profileRows(ours, envoy), "Tests": testRows(ours, envoy), "Shared": sharedFailures(ours, envoy),
+		"Unsupported": unsupportedFeatures(ours),
 	})
 	return b.String(), err
 }
@@ -107,7 +109,10 @@ func formatPassCount(s *confv1.Status) string {
 func testRows(ours, envoy *proxyResults) (rows []string) {
 	for _, t := range meshtests.MeshConformanceTests {
 		if outcome, ok := ours.outcomes[t.ShortName]; ok {
-			rows = append(rows, strings.Join([]string{t.ShortName, strings.TrimSuffix(t.Description, "."), outcome, cmp.Or(envoy.outcomes[t.ShortName], "not run")}, " | "))
+			rows = append(rows, strings.Join([]string{
+				t.ShortName, strings.TrimSuffix(t.Description, "."), outcome,
+				cmp.Or(envoy.outcomes[t.ShortName], "not run"),
+			}, " | "))
 		}
 	}
 	slices.Sort(rows)

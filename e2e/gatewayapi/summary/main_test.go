@@ -14,14 +14,17 @@ func TestRenderPage(t *testing.T) {
 			Extended: &confv1.ExtendedStatus{UnsupportedFeatures: []string{"MeshConsumerRoute"}},
 		}}}
 	}
-	ours := &proxyResults{report(1, 2), map[string]string{"MeshBasic": "passes", "MeshPorts": "fails", "MeshFrontend": "fails"}}
+	ours := &proxyResults{
+		report(1, 2), map[string]string{"MeshBasic": "passes", "MeshPorts": "fails", "MeshFrontend": "fails"},
+	}
 	envoy := &proxyResults{report(2, 1), map[string]string{"MeshBasic": "passes", "MeshPorts": "fails"}}
 	page, err := renderPage(ours, envoy)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"\n| MESH-HTTP | 1 of 3 | 0 of 0 | 2 of 3 | 0 of 0 |\n", "all except MeshConsumerRoute. These tests fail with both proxies: MeshPorts.\n\n|",
+		"\n| MESH-HTTP | 1 of 3 | 0 of 0 | 2 of 3 | 0 of 0 |\n",
+		"all except MeshConsumerRoute. These tests fail with both proxies: MeshPorts.\n\n|",
 		"\n| MeshFrontend | Mesh rules should only apply to the associated frontend | fails | not run |\n",
 	} {
 		if !strings.Contains(page, want) {

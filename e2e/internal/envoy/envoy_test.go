@@ -64,7 +64,9 @@ func TestStartServesAndStops(t *testing.T) {
 func TestStartReportsInvalidBootstrap(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	_, err := envoy.Start(ctx, envoy.Config{Bootstrap: []byte(strings.Replace(helloBootstrap, `"status": 200`, `"no_such_field": 200`, 1))})
+	_, err := envoy.Start(ctx, envoy.Config{
+		Bootstrap: []byte(strings.Replace(helloBootstrap, `"status": 200`, `"no_such_field": 200`, 1)),
+	})
 	if err == nil || !strings.Contains(err.Error(), "no_such_field") {
 		t.Errorf("error %v; want one that names no_such_field", err)
 	}

@@ -93,8 +93,9 @@ func (p *Process) start(c Config) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = log.Close() }()                                    // the child has its own
-	p.cmd = exec.Command(c.Binary, "-c", config, "--disable-hot-restart", //nolint:gosec,noctx // it outlives ctx; Stop ends it
+	defer func() { _ = log.Close() }() // the child has its own
+	p.cmd = exec.Command(c.Binary, "-c", config,
+		"--disable-hot-restart", //nolint:gosec,noctx // it outlives ctx; Stop ends it
 		"--concurrency", strconv.Itoa(orDefault(c.Concurrency, 1)), "--log-level", orDefault(c.LogLevel, "warning"),
 		"--admin-address-path", p.adminFile())
 	if c.ComponentLogLevel != "" {
@@ -127,7 +128,9 @@ func completeBootstrap(c Config) ([]byte, error) {
 		b["admin"] = json.RawMessage(`{"address":{"socket_address":{"address":"127.0.0.1","port_value":0}}}`)
 	}
 	if c.Runtime != nil {
-		b["layered_runtime"] = map[string]any{"layers": []any{map[string]any{"name": "test", "static_layer": c.Runtime}}}
+		b["layered_runtime"] = map[string]any{
+			"layers": []any{map[string]any{"name": "test", "static_layer": c.Runtime}},
+		}
 	}
 	return json.Marshal(b)
 }

@@ -90,7 +90,8 @@ func NewClientConn(nc net.Conn) (*Conn, error) {
 	c := newConn(nc)
 	c.nextStreamID = 1
 	c.outBuf = append(c.outBuf, http2.ClientPreface...)
-	return c, c.start(http2.Setting{ID: http2.SettingEnablePush}, http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: 16 << 10})
+	return c, c.start(http2.Setting{ID: http2.SettingEnablePush},
+		http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: 16 << 10})
 }
 
 // Server makes the pod's end. handler gets each tunnel with the authority of its CONNECT, and has to call [Stream.Answer].
@@ -100,12 +101,14 @@ func NewServerConn(nc net.Conn, handler func(*Stream, string)) (*Conn, error) {
 	if _, err := io.ReadFull(nc, make([]byte, len(http2.ClientPreface))); err != nil {
 		return nil, err
 	}
-	return c, c.start(http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: 2 * MaxTunnels}, http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: 64 << 10})
+	return c, c.start(http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: 2 * MaxTunnels},
+		http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: 64 << 10})
 }
 
 func newConn(nc net.Conn) *Conn {
 	c := &Conn{
-		netConn: nc, streams: map[uint32]*Stream{}, done: make(chan struct{}), recvWindow: receiveWindow{available: ConnWindow},
+		netConn: nc, streams: map[uint32]*Stream{}, done: make(chan struct{}),
+		recvWindow: receiveWindow{available: ConnWindow},
 		sendWindow: defaultWindow, initialSendWindow: defaultWindow, peerMaxFrameSize: 16 << 10,
 	}
 	c.changed.L = &c.mu
@@ -117,7 +120,8 @@ func newConn(nc net.Conn) *Conn {
 }
 
 func (c *Conn) start(more ...http2.Setting) error {
-	more = append(more, http2.Setting{ID: http2.SettingInitialWindowSize, Val: StreamWindow}, http2.Setting{ID: http2.SettingMaxFrameSize, Val: MaxFrame})
+	more = append(more, http2.Setting{ID: http2.SettingInitialWindowSize, Val: StreamWindow},
+		http2.Setting{ID: http2.SettingMaxFrameSize, Val: MaxFrame})
 	c.mu.Lock()
 	err := errors.Join(c.framer.WriteSettings(more...), c.framer.WriteWindowUpdate(0, ConnWindow-defaultWindow))
 	c.mu.Unlock()

@@ -78,7 +78,8 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 		_ = c.hpackEncoder.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]}) // into memory
 	}
 	from := len(c.outBuf)
-	if err := c.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: s.id, BlockFragment: c.headerBlock.Bytes(), EndHeaders: true}); err != nil {
+	if err := c.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: s.id, BlockFragment: c.headerBlock.Bytes(),
+		EndHeaders: true}); err != nil {
 		return nil, err
 	}
 	if c.HeadersDelay > 0 {
@@ -136,7 +137,9 @@ func (s *Stream) Respond(status int) error {
 	}
 	s.conn.headerBlock.Reset()
 	_ = s.conn.hpackEncoder.WriteField(hpack.HeaderField{Name: ":status", Value: strconv.Itoa(status)}) // into memory
-	err := s.conn.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: s.id, BlockFragment: s.conn.headerBlock.Bytes(), EndHeaders: true, EndStream: status != http.StatusOK})
+	err := s.conn.framer.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: s.id, BlockFragment: s.conn.headerBlock.Bytes(), EndHeaders: true, EndStream: status != http.StatusOK,
+	})
 	if status != http.StatusOK {
 		s.localClosed = true
 		s.resetLocked(http2.ErrCodeNo)

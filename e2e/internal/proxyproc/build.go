@@ -28,7 +28,8 @@ func ModuleRoot(ctx context.Context) (string, error) {
 
 // Build compiles a package of the module in dir to a binary, as releases are: without the system's C library, whose linker puts more into it.
 func Build(ctx context.Context, dir, pkg, binary string) error {
-	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", binary, pkg) //nolint:gosec // our own packages
+	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", binary,
+		pkg) //nolint:gosec // our own packages
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("go build %s in %s: %w\n%s", pkg, dir, err, out)

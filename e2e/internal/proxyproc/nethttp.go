@@ -25,14 +25,17 @@ func NetHTTP(binary string) Subject {
 		args := []string{
 			"-listen", c.Address(), "-pod", netip.AddrPortFrom(c.Pod, testmesh.ServicePort).String(), "-certs", p.dir,
 			"-method", cmp.Or(c.Policy.Method, http.MethodGet),
-			"-protocol", map[testmesh.Port]string{testmesh.HTTP: "http", testmesh.HTTP2: "http2", testmesh.TCP: "tcp"}[c.Port],
+			"-protocol", map[testmesh.Port]string{
+				testmesh.HTTP: "http", testmesh.HTTP2: "http2", testmesh.TCP: "tcp",
+			}[c.Port],
 		}
 		if c.Policy.MatchPrincipal {
 			args = append(args, "-principal", testmesh.ClientSPIFFE)
 		}
-		return p, p.start(ctx, s, exec.Command(binary, args...), func(ctx context.Context) error { //nolint:gosec,noctx // our own; Stop ends it
-			return probeTCP(ctx, c.Address())
-		})
+		return p, p.start(ctx, s, exec.Command(binary, args...),
+			func(ctx context.Context) error { //nolint:gosec,noctx // our own; Stop ends it
+				return probeTCP(ctx, c.Address())
+			})
 	}
 	return Subject{Name: "nethttp", Start: start, CheckSetup: func(s Setup) string {
 		switch {

@@ -95,15 +95,17 @@ func (s Subject) UnsupportedReason(setup Setup) string {
 
 // Envoy is the stock Envoy. binary "": what envoy.Binary returns.
 func Envoy(binary string) Subject {
-	return Subject{Name: "envoy", SupportsXDS: true, IsStockEnvoy: true, Start: func(ctx context.Context, s Setup) (Proxy, error) {
-		bootstrap, err := envoyBootstrap(s)
-		if err != nil {
-			return nil, err
-		}
-		return envoy.Start(ctx, envoy.Config{
-			Bootstrap: bootstrap, Binary: binary, Concurrency: s.workerCount(), LogLevel: s.LogLevel, StartCommand: s.startCommand, ReadyTimeout: startupTimeout,
-		})
-	}}
+	return Subject{Name: "envoy", SupportsXDS: true, IsStockEnvoy: true,
+		Start: func(ctx context.Context, s Setup) (Proxy, error) {
+			bootstrap, err := envoyBootstrap(s)
+			if err != nil {
+				return nil, err
+			}
+			return envoy.Start(ctx, envoy.Config{
+				Bootstrap: bootstrap, Binary: binary, Concurrency: s.workerCount(), LogLevel: s.LogLevel,
+				StartCommand: s.startCommand, ReadyTimeout: startupTimeout,
+			})
+		}}
 }
 
 // patience is how long a proxy may take until it is ready: 10,000 services take Envoy half a minute on a slow machine.

@@ -38,7 +38,9 @@ func TestWaypointResponses(t *testing.T) {
 }
 
 func checkAllProtocols(t *testing.T, s proxyproc.Subject) {
-	for name, policy := range map[string]testmesh.Policy{"method": {}, "principal": {MatchPrincipal: true}, "hundred": {Count: 100, MatchPrincipal: true}} {
+	for name, policy := range map[string]testmesh.Policy{
+		"method": {}, "principal": {MatchPrincipal: true}, "hundred": {Count: 100, MatchPrincipal: true},
+	} {
 		t.Run(name, func(t *testing.T) { checkHTTP1(t, s, policy) })
 	}
 	t.Run("uploads", func(t *testing.T) {
@@ -109,9 +111,13 @@ func startProxy(t *testing.T, s proxyproc.Subject, config testmesh.Config) *test
 		testutil.NoError(t, err)
 		return id
 	}
-	config.Listen, config.VIP, config.Pod = netip.MustParseAddr("127.9.0.3"), netip.MustParseAddr("10.96.0.1"), netip.MustParseAddr("127.9.0.2")
-	p := &testProxy{t: t, config: config, client: issue("client"), deniedClient: issue("stranger"), waypoint: issue("waypoint")}
-	p.backend, err = backend.Start("127.9.0.2:15008", "127.9.0.2:8080", issue("helloworld").TLSConfig(p.waypoint.SPIFFE))
+	config.Listen, config.VIP, config.Pod = netip.MustParseAddr("127.9.0.3"), netip.MustParseAddr("10.96.0.1"),
+		netip.MustParseAddr("127.9.0.2")
+	p := &testProxy{
+		t: t, config: config, client: issue("client"), deniedClient: issue("stranger"), waypoint: issue("waypoint"),
+	}
+	p.backend, err = backend.Start("127.9.0.2:15008", "127.9.0.2:8080",
+		issue("helloworld").TLSConfig(p.waypoint.SPIFFE))
 	testutil.NoError(t, err)
 	t.Cleanup(p.backend.Close)
 	running, err := s.Start(ctx, proxyproc.Setup{
@@ -131,7 +137,8 @@ func startProxy(t *testing.T, s proxyproc.Subject, config testmesh.Config) *test
 
 func (p *testProxy) target(id *testmesh.Identity) load.Target {
 	return load.Target{
-		Addr: p.config.Address(), TLS: id.TLSConfig(p.waypoint.SPIFFE), Authority: p.config.Authority(), Host: "helloworld:8080",
+		Addr: p.config.Address(), TLS: id.TLSConfig(p.waypoint.SPIFFE), Authority: p.config.Authority(),
+		Host:      "helloworld:8080",
 		LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 9, 0, 1)},
 	}
 }

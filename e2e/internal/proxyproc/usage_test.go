@@ -43,7 +43,8 @@ func TestMemoryOfReflectsAllocation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b[0] != 1 || m.Peak < size || m.Resident < size || m.Anonymous < size || m.Anonymous > m.Resident || m.Resident > m.Peak {
+	if b[0] != 1 || m.Peak < size || m.Resident < size || m.Anonymous < size || m.Anonymous > m.Resident ||
+		m.Resident > m.Peak {
 		t.Errorf("%+v with %d bytes in use", m, size)
 	}
 	if err := proxyproc.ResetPeakMemory(os.Getpid()); err != nil {

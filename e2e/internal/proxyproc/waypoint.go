@@ -29,9 +29,13 @@ func Waypoint(binary string) Subject {
 		if err != nil {
 			return nil, err
 		}
-		workloads := []testmesh.Workload{{Name: "helloworld-1", Address: s.Config.Pod, ServiceAccount: "helloworld", CanonicalName: "helloworld"}}
+		workloads := []testmesh.Workload{
+			{Name: "helloworld-1", Address: s.Config.Pod, ServiceAccount: "helloworld", CanonicalName: "helloworld"},
+		}
 		if s.ClientAddr.IsValid() {
-			workloads = append(workloads, testmesh.Workload{Name: "client-1", Address: s.ClientAddr, ServiceAccount: "client", CanonicalName: "client"})
+			workloads = append(workloads, testmesh.Workload{
+				Name: "client-1", Address: s.ClientAddr, ServiceAccount: "client", CanonicalName: "client",
+			})
 		}
 		control, err := testmesh.NewControlPlane(r, workloads)
 		if err != nil {
@@ -47,13 +51,16 @@ func Waypoint(binary string) Subject {
 }
 
 // startWaypoint starts the binary and calls onStop, if it is not nil, when it has been stopped.
-func startWaypoint(ctx context.Context, s Setup, binary string, control *testmesh.ControlPlane, onStop func()) (Proxy, error) {
+func startWaypoint(
+	ctx context.Context, s Setup, binary string, control *testmesh.ControlPlane, onStop func(),
+) (Proxy, error) {
 	ports, err := portalloc.Ports(4)
 	if err != nil {
 		return nil, err
 	}
 	proxyConfig, err := json.Marshal(map[string]any{
-		"discoveryAddress": cmp.Or(s.DiscoveryAddress, control.Address()), "controlPlaneAuthPolicy": "NONE", "proxyAdminPort": ports[0], "statusPort": ports[1],
+		"discoveryAddress": cmp.Or(s.DiscoveryAddress, control.Address()), "controlPlaneAuthPolicy": "NONE",
+		"proxyAdminPort": ports[0], "statusPort": ports[1],
 	})
 	if err != nil {
 		return nil, err
@@ -66,7 +73,8 @@ func startWaypoint(ctx context.Context, s Setup, binary string, control *testmes
 	}
 	if s.Identity != nil {
 		const certs = "var/run/secrets/workload-spiffe-credentials/"
-		files[certs+"cert-chain.pem"], files[certs+"key.pem"], files[certs+"root-cert.pem"] = s.Identity.CertPEM, s.Identity.KeyPEM, s.RootPEM
+		files[certs+"cert-chain.pem"], files[certs+"key.pem"], files[certs+"root-cert.pem"] = s.Identity.CertPEM,
+			s.Identity.KeyPEM, s.RootPEM
 	}
 	p, err := newProcess("waypoint", files)
 	if err != nil {
@@ -77,7 +85,8 @@ func startWaypoint(ctx context.Context, s Setup, binary string, control *testmes
 	if level == "" {
 		level = "warn"
 	}
-	cmd := exec.Command(binary, "proxy", "waypoint", "--domain", "default.svc.cluster.local", //nolint:gosec,noctx // our own; Stop ends it
+	cmd := exec.Command(binary, "proxy", "waypoint", "--domain",
+		"default.svc.cluster.local", //nolint:gosec,noctx // our own; Stop ends it
 		"--serviceCluster", "waypoint.default", "--proxyLogLevel", "warning", "--log_output_level", "default:"+level,
 		"--concurrency", strconv.Itoa(s.workerCount()))
 	// Nothing of this environment may change what is measured, a GOGC above all.
@@ -86,7 +95,8 @@ func startWaypoint(ctx context.Context, s Setup, binary string, control *testmes
 			cmd.Env = append(cmd.Env, kv)
 		}
 	}
-	cmd.Env = append(cmd.Env, "POD_NAME=waypoint-1", "POD_NAMESPACE=default", "SERVICE_ACCOUNT=waypoint", "INSTANCE_IP=127.0.0.1",
+	cmd.Env = append(cmd.Env, "POD_NAME=waypoint-1", "POD_NAMESPACE=default", "SERVICE_ACCOUNT=waypoint",
+		"INSTANCE_IP=127.0.0.1",
 		"ISTIO_META_CLUSTER_ID=Kubernetes", "PROXY_CONFIG="+string(proxyConfig),
 		fmt.Sprint("ENVOY_STATUS_PORT=", ports[2]), fmt.Sprint("ENVOY_PROMETHEUS_PORT=", ports[3]))
 	if s.Identity == nil {

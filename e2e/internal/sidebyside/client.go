@@ -20,7 +20,10 @@ type Client struct {
 // Client returns a new client.
 func (s *Side) Client() *Client {
 	c := &Client{side: s}
-	d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: &net.TCPAddr{IP: s.addr(1).AsSlice()}}, Config: s.clientIdentity.TLSConfig("spiffe://cluster.local/ns/default/sa/waypoint")}
+	d := tls.Dialer{
+		NetDialer: &net.Dialer{LocalAddr: &net.TCPAddr{IP: s.addr(1).AsSlice()}},
+		Config:    s.clientIdentity.TLSConfig("spiffe://cluster.local/ns/default/sa/waypoint"),
+	}
 	c.pool.Dial = func() (net.Conn, error) {
 		conn, err := d.Dial("tcp", s.config.Address())
 		if err == nil {

@@ -55,9 +55,14 @@ func StaticCluster(name, address string, http2 bool) map[string]any {
 	}
 	return object{
 		"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC",
-		"typed_extension_protocol_options": object{options: object{"@type": "type.googleapis.com/" + options, "explicit_http_config": object{protocol: object{}}}},
-		"load_assignment": object{"cluster_name": name, "endpoints": []any{object{"lb_endpoints": []any{object{"endpoint": object{
-			"address": object{"socket_address": object{"address": host, "port_value": n}}}}}}}},
+		"typed_extension_protocol_options": object{
+			options: object{
+				"@type": "type.googleapis.com/" + options, "explicit_http_config": object{protocol: object{}},
+			},
+		},
+		"load_assignment": object{"cluster_name": name,
+			"endpoints": []any{object{"lb_endpoints": []any{object{"endpoint": object{
+				"address": object{"socket_address": object{"address": host, "port_value": n}}}}}}}},
 	}
 }
 
@@ -98,7 +103,8 @@ func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]Outcome, counters []str
 	all := maps.Clone(envoyResult)
 	maps.Copy(all, waypointResult)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if a, b := fmt.Sprint(envoyResult[name]), fmt.Sprint(waypointResult[name]); a != b && !known.Has("counters", name, a, b) {
+		if a, b := fmt.Sprint(envoyResult[name]),
+			fmt.Sprint(waypointResult[name]); a != b && !known.Has("counters", name, a, b) {
 			t.Errorf("counter %s: Envoy %s, we %s", name, a, b)
 		}
 	}

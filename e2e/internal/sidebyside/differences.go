@@ -58,7 +58,8 @@ func (d *Differences) Has(caseName, key, envoyValue, waypointValue string) bool 
 		if err1 != nil || err2 != nil {
 			panic(fmt.Sprint(d.file, ": ", l.line))
 		}
-		if w && v && (l.envoyValue == "*" || l.envoyValue == envoyValue) && (l.waypointValue == "*" || l.waypointValue == waypointValue) {
+		if w && v && (l.envoyValue == "*" || l.envoyValue == envoyValue) &&
+			(l.waypointValue == "*" || l.waypointValue == waypointValue) {
 			l.seen, found = true, true
 		}
 	}

@@ -10,7 +10,8 @@ import (
 )
 
 // dull are headers that the proxies add whatever a filter does; e2e/accesslog and e2e/tracing look at them.
-var ignoredHeaders = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "X-Envoy-Attempt-Count", "User-Agent", "X-Envoy-Expected-Rq-Timeout-Ms", "Server",
+var ignoredHeaders = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time",
+	"X-Envoy-Attempt-Count", "User-Agent", "X-Envoy-Expected-Rq-Timeout-Ms", "Server",
 	"X-Envoy-Internal", "X-Forwarded-For", "Traceparent", "Tracestate", "Accept-Encoding"}
 
 func formatHeaders(h http.Header) string {
@@ -32,7 +33,8 @@ func Echo(_ *Side, c *Conn) {
 			return false
 		}
 		text := r.Method + " " + r.URL.RequestURI() + " " + formatHeaders(r.Header) + " " + string(body)
-		_, err = fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nx-pod: 1\r\nx-powered-by: go\r\ncontent-length: %d\r\n\r\n%s", len(text), text)
+		_, err = fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nx-pod: 1\r\nx-powered-by: go\r\ncontent-length: %d\r\n\r\n%s",
+			len(text), text)
 		return err == nil
 	})
 }
@@ -54,7 +56,8 @@ func SendRequest(client *http.Client, host, request string) map[string]string {
 			method = w
 		}
 	}
-	req, err := http.NewRequest(method, "http://"+host+path, strings.NewReader(body)) //nolint:noctx // the client has a timeout
+	req, err := http.NewRequest(method, "http://"+host+path,
+		strings.NewReader(body)) //nolint:noctx // the client has a timeout
 	if err != nil {
 		return map[string]string{"error": err.Error()}
 	}
@@ -65,7 +68,9 @@ func SendRequest(client *http.Client, host, request string) map[string]string {
 	}
 	defer func() { _ = resp.Body.Close() }()
 	text, err := io.ReadAll(resp.Body)
-	o := map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(text), "headers": formatHeaders(resp.Header)}
+	o := map[string]string{
+		"status": fmt.Sprint(resp.StatusCode), "body": string(text), "headers": formatHeaders(resp.Header),
+	}
 	if err != nil {
 		o["error"] = "cut off"
 	}

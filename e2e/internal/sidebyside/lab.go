@@ -88,9 +88,13 @@ func Start(t testing.TB, o Options) *Lab {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	for i, name := range []string{"Envoy", "ours"} {
-		s := &Side{Name: name, Network: portalloc.Network(t), Dir: t.TempDir(), t: t, clientIdentity: client, podTLSConfig: pod.TLSConfig(waypoint.SPIFFE)}
+		s := &Side{
+			Name: name, Network: portalloc.Network(t), Dir: t.TempDir(), t: t, clientIdentity: client,
+			podTLSConfig: pod.TLSConfig(waypoint.SPIFFE),
+		}
 		s.config = testmesh.Config{
-			Listen: s.addr(3), VIP: netip.MustParseAddr("10.96.0.1"), Pod: s.addr(2), Port: o.Port, Policy: testmesh.Policy{Method: o.Method},
+			Listen: s.addr(3), VIP: netip.MustParseAddr("10.96.0.1"), Pod: s.addr(2), Port: o.Port,
+			Policy: testmesh.Policy{Method: o.Method},
 		}
 		if o.Edit != nil {
 			s.config.Edit = func(r *testmesh.Resources) { o.Edit(s, r) }
@@ -170,7 +174,9 @@ func startEnvoy(ctx context.Context, s proxyproc.Setup, runtime map[string]any) 
 		return nil, err
 	}
 	// The node that ours has, whose name is in spans.
-	bootstrap["node"] = map[string]any{"id": "waypoint~127.0.0.1~waypoint-1.default~default.svc.cluster.local", "cluster": "waypoint.default"}
+	bootstrap["node"] = map[string]any{
+		"id": "waypoint~127.0.0.1~waypoint-1.default~default.svc.cluster.local", "cluster": "waypoint.default",
+	}
 	if text, err = json.Marshal(bootstrap); err != nil {
 		return nil, err
 	}

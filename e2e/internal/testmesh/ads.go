@@ -245,7 +245,8 @@ func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 		url := r.GetResource().GetTypeUrl()
 		kept[url+" "+r.GetName()] = true
 		if set := p.byType[url]; set != nil {
-			if i, ok := set.index[r.GetName()]; ok && proto.Equal(set.list[i], r) && (url != typeEndpoint || !clusters[r.GetName()]) {
+			if i, ok := set.index[r.GetName()]; ok && proto.Equal(set.list[i], r) &&
+				(url != typeEndpoint || !clusters[r.GetName()]) {
 				continue
 			}
 		}
@@ -288,7 +289,9 @@ type adsStream struct {
 
 // DeltaAggregatedResources answers each first request for a type, and each name that is subscribed to, with what there is.
 // Everything else is an ACK, or a NACK, which goes to Rejected.
-func (p *ControlPlane) DeltaAggregatedResources(rpc discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer) error {
+func (p *ControlPlane) DeltaAggregatedResources(
+	rpc discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer,
+) error {
 	s := &adsStream{rpc: rpc, pushes: make(chan pendingPush)}
 	p.mu.Lock()
 	p.streams[s] = true
@@ -348,7 +351,9 @@ func (p *ControlPlane) DeltaAggregatedResources(rpc discoveryv3.AggregatedDiscov
 }
 
 // answer returns what a request asks for; nil: nothing.
-func (p *ControlPlane) responseFor(req *discoveryv3.DeltaDiscoveryRequest, first bool) *discoveryv3.DeltaDiscoveryResponse {
+func (p *ControlPlane) responseFor(
+	req *discoveryv3.DeltaDiscoveryRequest, first bool,
+) *discoveryv3.DeltaDiscoveryResponse {
 	names := req.GetResourceNamesSubscribe()
 	wildcard := first && len(names) == 0 || slices.Contains(names, "*")
 	if !wildcard && len(names) == 0 {

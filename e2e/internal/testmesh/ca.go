@@ -66,7 +66,8 @@ func (id *Identity) TLSConfig(peer string) *tls.Config {
 				return errors.New("the peer shows no certificate")
 			}
 			leaf := s.PeerCertificates[0]
-			if _, err := leaf.Verify(x509.VerifyOptions{Roots: id.ca.pool, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}); err != nil {
+			if _, err := leaf.Verify(x509.VerifyOptions{Roots: id.ca.pool,
+				KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}); err != nil {
 				return err
 			}
 			if len(leaf.URIs) != 1 || peer != "" && leaf.URIs[0].String() != peer {

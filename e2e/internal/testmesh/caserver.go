@@ -36,7 +36,9 @@ type certificateService struct {
 	ca *CA
 }
 
-func (c certificateService) CreateCertificate(_ context.Context, r *securityv1.IstioCertificateRequest) (*securityv1.IstioCertificateResponse, error) {
+func (c certificateService) CreateCertificate(
+	_ context.Context, r *securityv1.IstioCertificateRequest,
+) (*securityv1.IstioCertificateResponse, error) {
 	block, _ := pem.Decode([]byte(r.GetCsr()))
 	if block == nil {
 		return nil, errors.New("the request is no PEM")

@@ -125,7 +125,8 @@ func isIstioOnlyFilter(filter any) bool {
 		return true
 	case "type.googleapis.com/udpa.type.v1.TypedStruct":
 		url, _ := config["type_url"].(string)
-		return strings.HasPrefix(url, "type.googleapis.com/io.istio.") || strings.HasPrefix(url, "type.googleapis.com/envoy.tcp.metadataexchange.")
+		return strings.HasPrefix(url, "type.googleapis.com/io.istio.") ||
+			strings.HasPrefix(url, "type.googleapis.com/envoy.tcp.metadataexchange.")
 	}
 	return false
 }
@@ -165,14 +166,18 @@ func EnvoyBootstrap(r *Resources, id *Identity) ([]byte, error) {
 	return json.Marshal(jsonObject{
 		"node":                 jsonObject{"id": "bench", "cluster": "bench"},
 		"bootstrap_extensions": internalListenerExtension(),
-		"static_resources":     jsonObject{"listeners": r.Listeners, "clusters": r.Clusters, "secrets": staticSecrets(id)},
+		"static_resources": jsonObject{
+			"listeners": r.Listeners, "clusters": r.Clusters, "secrets": staticSecrets(id),
+		},
 	})
 }
 
 func internalListenerExtension() []any {
 	return []any{jsonObject{
-		"name":         "envoy.bootstrap.internal_listener",
-		"typed_config": jsonObject{"@type": "type.googleapis.com/envoy.extensions.bootstrap.internal_listener.v3.InternalListener"},
+		"name": "envoy.bootstrap.internal_listener",
+		"typed_config": jsonObject{
+			"@type": "type.googleapis.com/envoy.extensions.bootstrap.internal_listener.v3.InternalListener",
+		},
 	}}
 }
 

@@ -8,7 +8,8 @@ import (
 )
 
 func testConfig() Config {
-	return Config{Listen: netip.MustParseAddr("127.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr("127.0.0.2"),
+	return Config{Listen: netip.MustParseAddr("127.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"),
+		Pod:    netip.MustParseAddr("127.0.0.2"),
 		Policy: Policy{Count: 3, MatchPrincipal: true}}
 }
 
@@ -46,12 +47,17 @@ func TestEnvoyBootstrapOmitsIstioExtensions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, no := range []string{"istio.stats", "TypedStruct", "hashable_string", "sds-grpc", "eds_cluster_config", "@VIP@", "@POD@"} {
+	for _, no := range []string{
+		"istio.stats", "TypedStruct", "hashable_string", "sds-grpc", "eds_cluster_config", "@VIP@", "@POD@",
+	} {
 		if strings.Contains(string(text), no) {
 			t.Errorf("%s is still there", no)
 		}
 	}
-	for _, yes := range []string{"io.istio.peer_principal", "connect_authority", "envoy.filters.http.rbac", "envoy.filters.http.grpc_stats", "127.0.0.2:8080"} {
+	for _, yes := range []string{
+		"io.istio.peer_principal", "connect_authority", "envoy.filters.http.rbac", "envoy.filters.http.grpc_stats",
+		"127.0.0.2:8080",
+	} {
 		if !strings.Contains(string(text), yes) {
 			t.Errorf("%s is missing", yes)
 		}
@@ -98,7 +104,8 @@ func TestResourcesForEachPortProtocol(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Contains(string(text), "explicit_http_config\":{\"http2_protocol_options\":{}}"); got != (port == HTTP2) {
+		if got := strings.Contains(string(text),
+			"explicit_http_config\":{\"http2_protocol_options\":{}}"); got != (port == HTTP2) {
 			t.Errorf("port %d: the pod gets HTTP/2: %v", port, got)
 		}
 		for _, no := range map[Port][]string{TCP: {"|http|", ":method"}, HTTP: {"|tcp|"}, HTTP2: {"|tcp|"}}[port] {

@@ -28,7 +28,14 @@ type jsonObject = map[string]any
 // rules is the RBAC that istiod makes of the policies for HTTP: one entry for each rule, in each dimension an "and" of "or"s.
 func (p Policy) httpRules() ([]byte, error) {
 	return p.encode(func(i int, last bool) []any {
-		allOf := []any{anyOf(jsonObject{"header": jsonObject{"name": ":method", "string_match": jsonObject{"exact": cmp.Or(p.Method, "GET"), "ignore_case": true}}})}
+		allOf := []any{
+			anyOf(jsonObject{
+				"header": jsonObject{
+					"name":         ":method",
+					"string_match": jsonObject{"exact": cmp.Or(p.Method, "GET"), "ignore_case": true},
+				},
+			}),
+		}
 		if !last {
 			allOf = append(allOf, anyOf(p.unmatchedPathRule(i)))
 		}
@@ -51,7 +58,8 @@ func (p Policy) encode(permissions func(i int, last bool) []any) ([]byte, error)
 		name, client := "allow-get", ClientSPIFFE
 		last := i == n-1
 		if !last {
-			name, client = fmt.Sprintf("allow-%05d", i), fmt.Sprintf("spiffe://cluster.local/ns/default/sa/client-%d", i)
+			name, client = fmt.Sprintf("allow-%05d", i),
+				fmt.Sprintf("spiffe://cluster.local/ns/default/sa/client-%d", i)
 		}
 		from := jsonObject{"any": true}
 		if p.MatchPrincipal {

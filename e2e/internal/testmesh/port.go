@@ -27,7 +27,8 @@ const (
 // name puts the port's protocol into the names of chains and clusters.
 func (p Port) renameResources(resources string) string {
 	if p == TCP {
-		return strings.NewReplacer("|8080|http|", "|8080|tcp|", `"subset": "http"`, `"subset": "tcp"`).Replace(resources)
+		return strings.NewReplacer("|8080|http|", "|8080|tcp|", `"subset": "http"`,
+			`"subset": "tcp"`).Replace(resources)
 	}
 	return resources
 }
@@ -43,7 +44,8 @@ func (p Port) applyProtocol(r *Resources, policy Policy) error {
 			return err
 		}
 		var chain jsonObject
-		if err := json.Unmarshal([]byte(strings.Replace(tcpChainTemplate, `"@RULES@"`, string(rules), 1)), &chain); err != nil {
+		if err := json.Unmarshal([]byte(strings.Replace(tcpChainTemplate, `"@RULES@"`, string(rules), 1)),
+			&chain); err != nil {
 			return fmt.Errorf("testdata/tcp-chain.json: %w", err)
 		}
 		for _, l := range r.Listeners {
@@ -62,7 +64,8 @@ func enableHTTP2(o jsonObject) {
 	case o["type"] == "EDS":
 		const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 		o["typed_extension_protocol_options"] = jsonObject{options: jsonObject{
-			"@type": "type.googleapis.com/" + options, "explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}},
+			"@type":                "type.googleapis.com/" + options,
+			"explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}},
 		}}
 	}
 }

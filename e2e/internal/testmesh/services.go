@@ -42,7 +42,8 @@ func ServiceName(i int) string { return fmt.Sprintf("hello%05d", i) }
 
 // ServiceVIP is the address of a service.
 func ServiceVIP(i int) netip.Addr {
-	n := uint32(10<<24|97<<16) + uint32(i)                                               //nolint:gosec // at most MaxServices
+	n := uint32(10<<24|97<<16) +
+		uint32(i) //nolint:gosec // at most MaxServices
 	return netip.AddrFrom4([4]byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}) //nolint:gosec // its bytes
 }
 
@@ -73,7 +74,9 @@ func (s Services) Resources() (*ServiceResources, error) {
 	if s.StockEnvoy {
 		removeIstioExtensions(r, nil)
 	}
-	m := &ServiceResources{serviceTemplate{services: s, mainListener: &listenerv3.Listener{}, ipMatcher: &matcherv3.IPMatcher{}}}
+	m := &ServiceResources{
+		serviceTemplate{services: s, mainListener: &listenerv3.Listener{}, ipMatcher: &matcherv3.IPMatcher{}},
+	}
 	for _, o := range r.Clusters {
 		one, err := resourceFromJSON(o, "name")
 		if err != nil {
@@ -106,7 +109,8 @@ func (s Services) Resources() (*ServiceResources, error) {
 		return nil, err
 	}
 	m.mainListener.FilterChains = nil
-	return m, m.mainListener.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig().UnmarshalTo(m.ipMatcher)
+	return m, m.mainListener.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig().UnmarshalTo(
+		m.ipMatcher)
 }
 
 // wire serialises as istiod does.
@@ -143,7 +147,8 @@ func (m *ServiceResources) Listener(count int) (*discoveryv3.Resource, error) {
 	}
 	chains := l.ProtoReflect().Descriptor().Fields().ByName("filter_chains").Number()
 	for i := range count {
-		value = protowire.AppendBytes(protowire.AppendTag(value, chains, protowire.BytesType), withServiceName(m.filterChain, i))
+		value = protowire.AppendBytes(protowire.AppendTag(value, chains, protowire.BytesType),
+			withServiceName(m.filterChain, i))
 	}
 	return &discoveryv3.Resource{Name: l.GetName(), Resource: &anypb.Any{TypeUrl: typeListener, Value: value}}, nil
 }
@@ -171,7 +176,8 @@ func (m *ServiceResources) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resour
 	if err != nil {
 		return nil, err
 	}
-	s := strings.NewReplacer(templateServiceName, ServiceName(i), m.services.Config.Pod.String(), pod.String()).Replace(string(text))
+	s := strings.NewReplacer(templateServiceName, ServiceName(i), m.services.Config.Pod.String(),
+		pod.String()).Replace(string(text))
 	var a anypb.Any
 	if err := protojson.Unmarshal([]byte(s), &a); err != nil {
 		return nil, err
@@ -183,7 +189,9 @@ func (m *ServiceResources) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resour
 // Workload is the pod of a service.
 func (m *ServiceResources) Workload(i int) Workload {
 	name := ServiceName(i)
-	return Workload{Name: name + "-1", Address: m.services.PodAddr(i), ServiceAccount: "helloworld", CanonicalName: name}
+	return Workload{
+		Name: name + "-1", Address: m.services.PodAddr(i), ServiceAccount: "helloworld", CanonicalName: name,
+	}
 }
 
 // ControlPlane serves it all, and other workloads beside the pods.
@@ -253,11 +261,16 @@ func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
 func grpcCluster(name string, at netip.AddrPort) jsonObject {
 	return jsonObject{
 		"name": name, "type": "STATIC", "connect_timeout": "5s",
-		"load_assignment": jsonObject{"cluster_name": name, "endpoints": []any{jsonObject{"lb_endpoints": []any{jsonObject{"endpoint": jsonObject{
-			"address": jsonObject{"socket_address": jsonObject{"address": at.Addr().String(), "port_value": at.Port()}}}}}}}},
-		"typed_extension_protocol_options": jsonObject{"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": jsonObject{
-			"@type":                "type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions",
-			"explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}},
-		}},
+		"load_assignment": jsonObject{"cluster_name": name,
+			"endpoints": []any{jsonObject{"lb_endpoints": []any{jsonObject{"endpoint": jsonObject{
+				"address": jsonObject{
+					"socket_address": jsonObject{"address": at.Addr().String(), "port_value": at.Port()},
+				}}}}}}},
+		"typed_extension_protocol_options": jsonObject{
+			"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": jsonObject{
+				"@type":                "type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions",
+				"explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}},
+			},
+		},
 	}
 }

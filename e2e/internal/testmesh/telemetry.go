@@ -67,7 +67,9 @@ func (t Telemetry) apply(r *Resources) error {
 		r.EachObject(func(o jsonObject) {
 			for _, key := range []string{"filters", "http_filters"} {
 				if list, ok := o[key].([]any); ok {
-					o[key] = slices.DeleteFunc(list, func(f any) bool { return f.(jsonObject)["name"] == "istio.stats" })
+					o[key] = slices.DeleteFunc(list, func(f any) bool {
+						return f.(jsonObject)["name"] == "istio.stats"
+					})
 				}
 			}
 		})

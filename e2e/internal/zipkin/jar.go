@@ -47,7 +47,8 @@ func Jar(ctx context.Context) (string, error) {
 	}
 	defer func() { _ = os.RemoveAll(tmp) }() // what stays is in the cache, where a later run finds it
 	artifact := "io.zipkin:zipkin-server:" + Version + ":jar:slim"
-	out, err := exec.CommandContext(ctx, "mvn", "-B", "-q", "dependency:copy", "-Dartifact="+artifact, "-DoutputDirectory="+tmp, //nolint:gosec // fixed arguments
+	out, err := exec.CommandContext(ctx, "mvn", "-B", "-q", "dependency:copy", "-Dartifact="+artifact,
+		"-DoutputDirectory="+tmp, //nolint:gosec // fixed arguments
 		"-Dmaven.repo.local="+filepath.Join(tmp, "repository")).CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("maven does not get %s: %w\n%s", artifact, err, out)

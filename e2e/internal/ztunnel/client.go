@@ -49,7 +49,9 @@ services:
 `
 
 // NewClient starts a client of the service at a VIP, whose waypoint listens on an address of this machine. It needs root.
-func NewClient(ctx context.Context, binary string, ca *testmesh.CA, service netip.AddrPort, waypoint string) (c *Client, err error) {
+func NewClient(
+	ctx context.Context, binary string, ca *testmesh.CA, service netip.AddrPort, waypoint string,
+) (c *Client, err error) {
 	c = &Client{}
 	defer func() {
 		if err != nil {
@@ -64,7 +66,8 @@ func NewClient(ctx context.Context, binary string, ca *testmesh.CA, service neti
 		return c, err
 	}
 	err = c.Do(func() error {
-		return errors.Join(netns.AddIsolatedLink(clientIP), netns.AddAddress("lo", netip.PrefixFrom(waypointIP, 32)), netns.AddAddress("lo", netip.PrefixFrom(istiodIP, 32)))
+		return errors.Join(netns.AddIsolatedLink(clientIP), netns.AddAddress("lo", netip.PrefixFrom(waypointIP, 32)),
+			netns.AddAddress("lo", netip.PrefixFrom(istiodIP, 32)))
 	})
 	if err != nil {
 		return c, err
@@ -81,9 +84,12 @@ func NewClient(ctx context.Context, binary string, ca *testmesh.CA, service neti
 	}
 	c.serving.Go(func() { c.relay(out, waypoint) })
 	c.ztunnel, err = Start(ctx, c.Namespace, Config{
-		Binary: binary, Namespace: "default", Pod: "client-1", ServiceAccount: "client", Node: "lab", IP: clientIP.Addr(),
-		Istiod: istiod, RootPEM: ca.RootPEM, Token: "nobody looks at it", Dir: c.dir, LogFile: filepath.Join(c.dir, "log"),
-		LocalConfig: strings.TrimSpace(fmt.Sprintf(localConfigTemplate, clientIP.Addr(), waypointIP, service.Addr(), service.Port(), waypointPort)),
+		Binary: binary, Namespace: "default", Pod: "client-1", ServiceAccount: "client", Node: "lab",
+		IP:     clientIP.Addr(),
+		Istiod: istiod, RootPEM: ca.RootPEM, Token: "nobody looks at it", Dir: c.dir,
+		LogFile: filepath.Join(c.dir, "log"),
+		LocalConfig: strings.TrimSpace(fmt.Sprintf(localConfigTemplate, clientIP.Addr(), waypointIP, service.Addr(),
+			service.Port(), waypointPort)),
 	})
 	return c, err
 }

@@ -62,7 +62,8 @@ func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process,
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, err
 	}
-	root, token, local := filepath.Join(c.Dir, "root.pem"), filepath.Join(c.Dir, "token"), filepath.Join(c.Dir, "local.yaml")
+	root, token, local := filepath.Join(c.Dir, "root.pem"), filepath.Join(c.Dir, "token"),
+		filepath.Join(c.Dir, "local.yaml")
 	log, err := os.Create(c.LogFile)
 	if err != nil {
 		return nil, err
@@ -73,13 +74,17 @@ func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process,
 		return nil, err
 	}
 	istiod := "https://" + c.Istiod.String()
-	p := &Process{namespace: namespace, cmd: exec.Command(c.Binary, "proxy", "ztunnel"), logFile: c.LogFile, done: make(chan struct{})} //nolint:gosec,noctx // the user's; Stop ends it
+	p := &Process{
+		namespace: namespace, cmd: exec.Command(c.Binary, "proxy", "ztunnel"), logFile: c.LogFile,
+		done: make(chan struct{}),
+	} //nolint:gosec,noctx // the user's; Stop ends it
 	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = c.Dir, log, log
 	p.cmd.Env = []string{
 		"PROXY_MODE=dedicated", "PROXY_WORKLOAD_INFO=" + c.Namespace + "/" + c.Pod + "/" + c.ServiceAccount,
 		fmt.Sprint("PACKET_MARK=", ztunnelMark), "IPV6_ENABLED=false", "ZTUNNEL_WORKER_THREADS=2",
 		`PROXY_CONFIG={"proxyMetadata": {"DNS_CAPTURE": "false"}}`,
-		"NODE_NAME=" + c.Node, "POD_NAME=" + c.Pod, "POD_NAMESPACE=" + c.Namespace, "SERVICE_ACCOUNT=" + c.ServiceAccount, "INSTANCE_IP=" + c.IP.String(), "NETWORK=" + c.Network,
+		"NODE_NAME=" + c.Node, "POD_NAME=" + c.Pod, "POD_NAMESPACE=" + c.Namespace,
+		"SERVICE_ACCOUNT=" + c.ServiceAccount, "INSTANCE_IP=" + c.IP.String(), "NETWORK=" + c.Network,
 		"CA_ADDRESS=" + istiod, "CA_ROOT_CA=" + root, "XDS_ROOT_CA=" + root, "AUTH_TOKEN=" + token,
 		"ALT_XDS_HOSTNAME=istiod.istio-system.svc", "ALT_CA_HOSTNAME=istiod.istio-system.svc",
 	}
@@ -88,7 +93,9 @@ func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process,
 	} else {
 		p.cmd.Env = append(p.cmd.Env, "XDS_ADDRESS=", "LOCAL_XDS_PATH="+local)
 	}
-	if err := namespace.Do(func() error { return errors.Join(redirectTraffic(c.Istiod.Addr()), p.cmd.Start()) }); err != nil {
+	if err := namespace.Do(func() error {
+		return errors.Join(redirectTraffic(c.Istiod.Addr()), p.cmd.Start())
+	}); err != nil {
 		return nil, fmt.Errorf("ztunnel of %s: %w", c.Pod, err)
 	}
 	go func() {
@@ -143,7 +150,9 @@ func (p *Process) Log() string {
 func (p *Process) httpGet(ctx context.Context, url string) ([]byte, error) {
 	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{
 		DisableKeepAlives: true,
-		DialContext:       func(ctx context.Context, _, address string) (net.Conn, error) { return p.namespace.Dial(ctx, address) },
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return p.namespace.Dial(ctx, address)
+		},
 	}}
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
@@ -161,7 +170,8 @@ func (p *Process) httpGet(ctx context.Context, url string) ([]byte, error) {
 }
 
 // opened is a line of ztunnel's metrics for connections that it took in over HBONE, with the client's identity.
-var openedMetricPattern = regexp.MustCompile(`(?m)^istio_tcp_connections_opened_total\{reporter="destination",.*source_principal="(spiffe://[^"]+)".*connection_security_policy="mutual_tls"`)
+var openedMetricPattern = regexp.MustCompile(
+	`(?m)^istio_tcp_connections_opened_total\{reporter="destination",.*source_principal="(spiffe://[^"]+)".*connection_security_policy="mutual_tls"`)
 
 // Peers returns the identities that have opened tunnels to the pod, each once.
 func (p *Process) PeerIdentities() ([]string, error) {

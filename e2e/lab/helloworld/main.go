@@ -60,7 +60,9 @@ func serve(ctx context.Context) error {
 		mux.HandleFunc(path, handleHello)
 	}
 	mux.Handle("/websocket", websocket.Server{Handler: func(c *websocket.Conn) { _, _ = io.Copy(c, c) }}) // until the client leaves
-	server := &http.Server{Addr: ":" + cmp.Or(os.Getenv("PORT"), "5000"), Handler: mux, ReadHeaderTimeout: 5 * time.Second}
+	server := &http.Server{
+		Addr: ":" + cmp.Or(os.Getenv("PORT"), "5000"), Handler: mux, ReadHeaderTimeout: 5 * time.Second,
+	}
 	go serveTCPEcho(":5001")
 	go serveGRPC(":5002")
 	log.Printf("version %s serves on %s", os.Getenv("SERVICE_VERSION"), server.Addr)

@@ -133,5 +133,7 @@ func AddIsolatedLink(prefix netip.Prefix) error {
 	if err := errors.Join(SetLinkUp("lo"), AddAddress(name, prefix), SetLinkUp(other), SetLinkUp(name)); err != nil {
 		return err
 	}
-	return netlink.RouteAdd(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}})
+	return netlink.RouteAdd(&netlink.Route{
+		LinkIndex: link.Attrs().Index, Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)},
+	})
 }

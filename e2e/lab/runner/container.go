@@ -50,7 +50,8 @@ func (c *container) supervise(ctx context.Context) {
 			c.pod.runner.Logf("pod %s/%s: container %s: %v", c.pod.namespace, c.pod.name, c.spec.Name, err)
 		}
 		policy := c.pod.snapshot().pod.Spec.RestartPolicy
-		restart := policy == corev1.RestartPolicyAlways || policy == corev1.RestartPolicyOnFailure && (code != 0 || err != nil)
+		restart := policy == corev1.RestartPolicyAlways ||
+			policy == corev1.RestartPolicyOnFailure && (code != 0 || err != nil)
 		if !restart {
 			select {
 			case <-ctx.Done():
@@ -284,7 +285,9 @@ func (c *container) prepare() (processSpec, error) {
 
 // environment resolves the container's variables in their order; later ones
 // can use earlier ones.
-func (c *container) environment(f downwardAPI, image Image) (env []string, lookup func(string) (string, bool), err error) {
+func (c *container) environment(
+	f downwardAPI, image Image,
+) (env []string, lookup func(string) (string, bool), err error) {
 	if len(c.spec.EnvFrom) > 0 {
 		return nil, nil, errors.New("envFrom is not known to the pod runner")
 	}

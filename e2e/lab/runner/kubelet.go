@@ -76,7 +76,8 @@ func (r *Runner) servePortForward(w http.ResponseWriter, request *http.Request) 
 		return
 	}
 	name := request.PathValue("namespace") + "/" + request.PathValue("pod")
-	portforward.ServePortForward(w, request, portForwarder{r}, name, "", options, streamIdleTimeout, streamCreationTimeout, portforward.SupportedProtocols)
+	portforward.ServePortForward(w, request, portForwarder{r}, name, "", options, streamIdleTimeout,
+		streamCreationTimeout, portforward.SupportedProtocols)
 }
 
 func (r *Runner) serveExec(w http.ResponseWriter, request *http.Request) {
@@ -86,7 +87,8 @@ func (r *Runner) serveExec(w http.ResponseWriter, request *http.Request) {
 		return
 	}
 	name := request.PathValue("namespace") + "/" + request.PathValue("pod")
-	serveremote.ServeExec(w, request, containerExecutor{r}, name, "", request.PathValue("container"), request.URL.Query()["command"],
+	serveremote.ServeExec(w, request, containerExecutor{r}, name, "", request.PathValue("container"),
+		request.URL.Query()["command"],
 		options, streamIdleTimeout, streamCreationTimeout, serveremote.SupportedStreamingProtocols)
 }
 

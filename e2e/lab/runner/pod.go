@@ -201,7 +201,8 @@ func applySysctls(s *corev1.PodSecurityContext) error {
 		return nil
 	}
 	for _, setting := range s.Sysctls {
-		if err := os.WriteFile(filepath.Join("/proc/sys", strings.ReplaceAll(setting.Name, ".", "/")), []byte(setting.Value), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join("/proc/sys", strings.ReplaceAll(setting.Name, ".", "/")),
+			[]byte(setting.Value), 0o644); err != nil {
 			return fmt.Errorf("sysctl %s: %w", setting.Name, err)
 		}
 	}

@@ -28,7 +28,9 @@ func validateProbe(p *corev1.Probe) error {
 // watchProbe runs the probe every period until ctx ends, and calls changed
 // whenever the verdict turns: healthy after successThreshold successes in a
 // row, unhealthy after failureThreshold failures. It starts without a verdict.
-func watchProbe(ctx context.Context, p *corev1.Probe, ip string, c *corev1.Container, changed func(healthy bool, err error)) {
+func watchProbe(
+	ctx context.Context, p *corev1.Probe, ip string, c *corev1.Container, changed func(healthy bool, err error),
+) {
 	if !sleep(ctx, time.Duration(p.InitialDelaySeconds)*time.Second) {
 		return
 	}

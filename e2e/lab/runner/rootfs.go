@@ -33,7 +33,9 @@ var boundDevices = []string{"null", "zero", "full", "random", "urandom"}
 // mountRoot builds the root folder of a container at dir: image files, /dev,
 // /proc, name resolution, and the pod's volumes where the container wants
 // them. Undo with unmountRoot.
-func mountRoot(dir string, image Image, c *corev1.Container, volumes map[string]string, hosts, resolvConf string) error {
+func mountRoot(
+	dir string, image Image, c *corev1.Container, volumes map[string]string, hosts, resolvConf string,
+) error {
 	// First everything that is a plain file or a place to mount something
 	// on: after the remount below nothing can be added.
 	targets := map[string]string{} // absolute path inside -> source

@@ -74,7 +74,8 @@ func (r *Runner) Run(ctx context.Context) error {
 	if err := r.registerNode(ctx, port); err != nil {
 		return fmt.Errorf("registering node %s: %w", r.Node, err)
 	}
-	pods := cache.NewListWatchFromClient(r.Client.CoreV1().RESTClient(), "pods", corev1.NamespaceAll, fields.Everything())
+	pods := cache.NewListWatchFromClient(r.Client.CoreV1().RESTClient(), "pods", corev1.NamespaceAll,
+		fields.Everything())
 	informer := cache.NewSharedInformer(pods, &corev1.Pod{}, 0)
 	if _, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(o any) { r.onPodChanged(ctx, o) },
@@ -228,7 +229,8 @@ func (r *Runner) resolvConf(namespace string) string {
 	if !r.Nameserver.IsValid() {
 		return ""
 	}
-	return fmt.Sprintf("nameserver %s\nsearch %s.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n", r.Nameserver, namespace)
+	return fmt.Sprintf("nameserver %s\nsearch %s.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n",
+		r.Nameserver, namespace)
 }
 
 // openLog opens the log of a pod for appending.

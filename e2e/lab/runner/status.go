@@ -125,7 +125,9 @@ func (p *pod) status(before corev1.PodStatus) corev1.PodStatus {
 	return s
 }
 
-func newPodCondition(kind corev1.PodConditionType, met bool, message string, before []corev1.PodCondition) corev1.PodCondition {
+func newPodCondition(
+	kind corev1.PodConditionType, met bool, message string, before []corev1.PodCondition,
+) corev1.PodCondition {
 	c := corev1.PodCondition{Type: kind, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}
 	if !met {
 		c.Status, c.Message = corev1.ConditionFalse, message

@@ -71,7 +71,9 @@ func (s *volumeSource) projection(ctx context.Context, p corev1.VolumeProjection
 	return nil, errors.New("this kind of projected volume is not known to the pod runner")
 }
 
-func (s *volumeSource) configMap(ctx context.Context, ref corev1.LocalObjectReference, items []corev1.KeyToPath, optional *bool) (volumeFiles, error) {
+func (s *volumeSource) configMap(
+	ctx context.Context, ref corev1.LocalObjectReference, items []corev1.KeyToPath, optional *bool,
+) (volumeFiles, error) {
 	all := volumeFiles{}
 	object, err := s.client.CoreV1().ConfigMaps(s.podInfo.pod.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	if err != nil {
@@ -86,7 +88,9 @@ func (s *volumeSource) configMap(ctx context.Context, ref corev1.LocalObjectRefe
 	return selectKeys(all, items, "ConfigMap "+ref.Name, optional)
 }
 
-func (s *volumeSource) secret(ctx context.Context, ref corev1.LocalObjectReference, items []corev1.KeyToPath, optional *bool) (volumeFiles, error) {
+func (s *volumeSource) secret(
+	ctx context.Context, ref corev1.LocalObjectReference, items []corev1.KeyToPath, optional *bool,
+) (volumeFiles, error) {
 	object, err := s.client.CoreV1().Secrets(s.podInfo.pod.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	if err != nil {
 		return volumeFiles{}, ignoreMissingIfOptional(err, optional)

@@ -23,7 +23,8 @@ func TestWriteVolumeAtomically(t *testing.T) {
 		}
 		return string(data)
 	}
-	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")}, 1); err != nil {
+	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")},
+		1); err != nil {
 		t.Fatal(err)
 	}
 	if got := read("root.pem") + read("sub/token"); got != "onet" {
@@ -35,13 +36,15 @@ func TestWriteVolumeAtomically(t *testing.T) {
 	}
 
 	// The same again changes nothing; other content changes the version.
-	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")}, 2); err != nil {
+	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")},
+		2); err != nil {
 		t.Fatal(err)
 	}
 	if link, _ := os.Readlink(filepath.Join(dir, dataLink)); link != "..1" {
 		t.Errorf("an update without change made version %s", link)
 	}
-	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("two"), "sub/token": []byte("t")}, 3); err != nil {
+	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("two"), "sub/token": []byte("t")},
+		3); err != nil {
 		t.Fatal(err)
 	}
 	if got := read("root.pem"); got != "two" {

@@ -187,7 +187,8 @@ func pickWaypoint(s *workloadapi.Service) *workloadapi.GatewayAddress {
 func (d *Directory) hopViaWaypoint(waypoint *workloadapi.GatewayAddress, to netip.AddrPort) (Hop, error) {
 	for _, s := range d.services {
 		host, ip := waypoint.GetHostname(), waypoint.GetAddress()
-		if host != nil && host.Hostname == s.Hostname && host.Namespace == s.Namespace || ip != nil && containsAddress(s.Addresses, ip.Address) {
+		if host != nil && host.Hostname == s.Hostname && host.Namespace == s.Namespace ||
+			ip != nil && containsAddress(s.Addresses, ip.Address) {
 			hop, err := d.hopToEndpoint(s, waypoint.HboneMtlsPort)
 			if err != nil {
 				return Hop{}, fmt.Errorf("waypoint of %v: %w", to, err)
@@ -258,7 +259,8 @@ func identityOf(w *workloadapi.Workload) string {
 		}
 		return value
 	}
-	return "spiffe://" + or(w.TrustDomain, "cluster.local") + "/ns/" + or(w.Namespace, "default") + "/sa/" + or(w.ServiceAccount, "default")
+	return "spiffe://" + or(w.TrustDomain, "cluster.local") + "/ns/" + or(w.Namespace, "default") + "/sa/" +
+		or(w.ServiceAccount, "default")
 }
 
 func serviceKey(s *workloadapi.Service) string { return s.Namespace + "/" + s.Hostname }

@@ -38,19 +38,33 @@ func newTestDirectory() *Directory {
 			"b": {Namespace: "default", Hostname: "without", Addresses: ip("10.96.0.2")},
 			"c": {Namespace: "default", Hostname: "waypoint", Addresses: ip("10.96.0.3")},
 			"d": {Namespace: "default", Hostname: "headless"},
-			"e": {Namespace: "default", Hostname: "*.example.com", Addresses: []*workloadapi.NetworkAddress{{Address: []byte{10, 97, 0, 0}, Length: new(uint32(16))}},
+			"e": {Namespace: "default", Hostname: "*.example.com",
+				Addresses:     []*workloadapi.NetworkAddress{{Address: []byte{10, 97, 0, 0}, Length: new(uint32(16))}},
 				LoadBalancing: &workloadapi.LoadBalancing{Mode: workloadapi.LoadBalancing_PASSTHROUGH}},
 			"f": {Namespace: "default", Hostname: "elsewhere", Addresses: ip("10.97.0.1")},
 		},
 		workloads: map[string]*workloadapi.Workload{
 			"server": {
-				Addresses: [][]byte{podIP.AsSlice()}, ServiceAccount: "server", TunnelProtocol: workloadapi.TunnelProtocol_HBONE,
-				Services: map[string]*workloadapi.PortList{"default/without": ports(80, 8080), "default/waypoint": ports(15008, 15008), "default/headless": ports(80, 80)},
+				Addresses: [][]byte{podIP.AsSlice()}, ServiceAccount: "server",
+				TunnelProtocol: workloadapi.TunnelProtocol_HBONE,
+				Services: map[string]*workloadapi.PortList{
+					"default/without": ports(80, 8080), "default/waypoint": ports(15008, 15008),
+					"default/headless": ports(80, 80),
+				},
 			},
-			"ill":    {Addresses: [][]byte{{10, 0, 0, 6}}, Status: workloadapi.WorkloadStatus_UNHEALTHY, Services: map[string]*workloadapi.PortList{"default/without": ports(80, 8080)}},
-			"plain":  {Addresses: [][]byte{{10, 0, 0, 7}}},
-			"named":  {Hostname: "server.example", Services: map[string]*workloadapi.PortList{"default/elsewhere": ports(443, 8443)}},
-			"behind": {Addresses: [][]byte{{10, 0, 0, 8}}, TunnelProtocol: workloadapi.TunnelProtocol_HBONE, Waypoint: waypoint},
+			"ill": {
+				Addresses: [][]byte{{10, 0, 0, 6}}, Status: workloadapi.WorkloadStatus_UNHEALTHY,
+				Services: map[string]*workloadapi.PortList{"default/without": ports(80, 8080)},
+			},
+			"plain": {Addresses: [][]byte{{10, 0, 0, 7}}},
+			"named": {
+				Hostname: "server.example",
+				Services: map[string]*workloadapi.PortList{"default/elsewhere": ports(443, 8443)},
+			},
+			"behind": {
+				Addresses: [][]byte{{10, 0, 0, 8}}, TunnelProtocol: workloadapi.TunnelProtocol_HBONE,
+				Waypoint: waypoint,
+			},
 		},
 	}
 }
@@ -76,7 +90,8 @@ func TestRoute(t *testing.T) {
 
 func TestLookup(t *testing.T) {
 	for host, want := range map[string][]netip.Addr{
-		"With": {netip.MustParseAddr("10.96.0.1")}, "headless": {podIP}, "other": nil, "any.name.example.com": {netip.MustParseAddr("10.97.0.0")},
+		"With": {netip.MustParseAddr("10.96.0.1")}, "headless": {podIP}, "other": nil,
+		"any.name.example.com": {netip.MustParseAddr("10.97.0.0")},
 	} {
 		if got, ok := newTestDirectory().Lookup(host); !slices.Equal(got, want) || ok != (want != nil) {
 			t.Errorf("%s: %v, %v, want %v", host, got, ok, want)
@@ -116,19 +131,24 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	authorities := make(chan string, 1)
 	application := listen("127.0.0.1:0")
 	go func() {
-		_ = http.Serve(application, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })) // until it is closed
+		_ = http.Serve(application, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(http.StatusTeapot)
+		})) // until it is closed
 	}()
-	waypoint := &Server{IP: podIP.String(), Identity: m.issue(serverID), Dial: pod.Dial, ResolveService: func(_ context.Context, authority string) (string, bool) {
-		authorities <- authority
-		return application.Addr().String(), true
-	}}
+	waypoint := &Server{IP: podIP.String(), Identity: m.issue(serverID), Dial: pod.Dial,
+		ResolveService: func(_ context.Context, authority string) (string, bool) {
+			authorities <- authority
+			return application.Addr().String(), true
+		}}
 	outbound := &Outbound{
 		Identity: m.issue(clientID), Directory: newTestDirectory(), Logf: t.Logf,
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return pod.DialWith(ctx, BypassDialer(), address)
 		},
 	}
-	for address, serve := range map[string]func(net.Listener) error{"10.0.0.5:15008": waypoint.Serve, "0.0.0.0:15001": outbound.Serve} {
+	for address, serve := range map[string]func(net.Listener) error{
+		"10.0.0.5:15008": waypoint.Serve, "0.0.0.0:15001": outbound.Serve,
+	} {
 		l, done := listen(address), make(chan error)
 		go func() { done <- serve(l) }()
 		defer func() {
@@ -157,7 +177,8 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	if resp.StatusCode != http.StatusTeapot {
 		t.Errorf("status %s", resp.Status)
 	}
-	if authority, peers := <-authorities, waypoint.Peers(); authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientID}) {
+	if authority, peers := <-authorities,
+		waypoint.Peers(); authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientID}) {
 		t.Errorf("the waypoint was asked for %s by %q", authority, peers)
 	}
 }

@@ -109,7 +109,9 @@ func (c Connection) satisfies(m *security.Match) bool {
 		matchLists(m.ServiceAccounts, m.NotServiceAccounts, is),
 		matchLists(m.SourceIps, m.NotSourceIps, cidrMatcher(c.From)),
 		matchLists(m.DestinationIps, m.NotDestinationIps, cidrMatcher(c.To.Addr())),
-		matchLists(m.DestinationPorts, m.NotDestinationPorts, func(port uint32) bool { return port == uint32(c.To.Port()) }),
+		matchLists(m.DestinationPorts, m.NotDestinationPorts, func(port uint32) bool {
+			return port == uint32(c.To.Port())
+		}),
 	}
 	return !slices.Contains(lists, matchFailure) && slices.Contains(lists, matchSuccess)
 }

@@ -32,19 +32,65 @@ func TestAuthorize(t *testing.T) {
 		policies            map[string]*security.Authorization
 		front, other, plain bool // who may connect; plain is a client without an identity
 	}{
-		"none":              {nil, true, true, true},
-		"allow":             {map[string]*security.Authorization{"a": newPolicy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{Principals: exactMatch(front)})}, true, false, false},
-		"deny":              {map[string]*security.Authorization{"a": newPolicy(security.Action_DENY, security.Scope_NAMESPACE, &security.Match{Principals: exactMatch(front)})}, false, true, true},
-		"strict":            {map[string]*security.Authorization{"a": newPolicy(security.Action_DENY, security.Scope_GLOBAL, &security.Match{NotPrincipals: anyPrincipal})}, true, true, false},
-		"selected":          {map[string]*security.Authorization{"default/its": newPolicy(security.Action_DENY, security.Scope_WORKLOAD_SELECTOR, &security.Match{Principals: exactMatch(front)})}, false, true, true},
-		"another's":         {map[string]*security.Authorization{"default/not": newPolicy(security.Action_DENY, security.Scope_WORKLOAD_SELECTOR, &security.Match{Principals: exactMatch(front)})}, true, true, true},
-		"nothing is left":   {map[string]*security.Authorization{"a": newPolicy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{})}, false, false, false},
-		"no rules, allow":   {map[string]*security.Authorization{"a": {Scope: security.Scope_GLOBAL}}, false, false, false},
-		"port and address":  {map[string]*security.Authorization{"a": newPolicy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{DestinationPorts: []uint32{80}, SourceIps: []*security.Address{{Address: []byte{10, 1, 0, 0}, Length: 16}}})}, true, true, true},
-		"only another port": {map[string]*security.Authorization{"a": newPolicy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{NotDestinationPorts: []uint32{80}})}, false, false, false},
+		"none": {nil, true, true, true},
+		"allow": {
+			map[string]*security.Authorization{
+				"a": newPolicy(security.Action_ALLOW, security.Scope_GLOBAL,
+					&security.Match{Principals: exactMatch(front)}),
+			}, true, false, false,
+		},
+		"deny": {
+			map[string]*security.Authorization{
+				"a": newPolicy(security.Action_DENY, security.Scope_NAMESPACE,
+					&security.Match{Principals: exactMatch(front)}),
+			}, false, true, true,
+		},
+		"strict": {
+			map[string]*security.Authorization{
+				"a": newPolicy(security.Action_DENY, security.Scope_GLOBAL,
+					&security.Match{NotPrincipals: anyPrincipal}),
+			}, true, true, false,
+		},
+		"selected": {
+			map[string]*security.Authorization{
+				"default/its": newPolicy(security.Action_DENY, security.Scope_WORKLOAD_SELECTOR,
+					&security.Match{Principals: exactMatch(front)}),
+			}, false, true, true,
+		},
+		"another's": {
+			map[string]*security.Authorization{
+				"default/not": newPolicy(security.Action_DENY, security.Scope_WORKLOAD_SELECTOR,
+					&security.Match{Principals: exactMatch(front)}),
+			}, true, true, true,
+		},
+		"nothing is left": {
+			map[string]*security.Authorization{
+				"a": newPolicy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{}),
+			}, false, false, false,
+		},
+		"no rules, allow": {
+			map[string]*security.Authorization{"a": {Scope: security.Scope_GLOBAL}}, false, false, false,
+		},
+		"port and address": {
+			map[string]*security.Authorization{
+				"a": newPolicy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{
+					DestinationPorts: []uint32{80},
+					SourceIps:        []*security.Address{{Address: []byte{10, 1, 0, 0}, Length: 16}},
+				}),
+			}, true, true, true,
+		},
+		"only another port": {
+			map[string]*security.Authorization{
+				"a": newPolicy(security.Action_ALLOW, security.Scope_GLOBAL,
+					&security.Match{NotDestinationPorts: []uint32{80}}),
+			}, false, false, false,
+		},
 	} {
 		d := Directory{policies: c.policies, workloads: map[string]*workloadapi.Workload{
-			"pod": {Namespace: "default", Addresses: [][]byte{podIP.AsSlice()}, AuthorizationPolicies: []string{"default/its"}},
+			"pod": {
+				Namespace: "default", Addresses: [][]byte{podIP.AsSlice()},
+				AuthorizationPolicies: []string{"default/its"},
+			},
 		}}
 		for client, want := range map[string]bool{front: c.front, other: c.other, "": c.plain} {
 			err := d.authorize(Connection{client, netip.MustParseAddr("10.1.2.3"), netip.AddrPortFrom(podIP, 80)})
@@ -68,7 +114,10 @@ func TestPolicyChangeClosesDeniedTunnel(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Directory.mu.Lock()
-	s.Directory.policies = map[string]*security.Authorization{"a": newPolicy(security.Action_DENY, security.Scope_GLOBAL, &security.Match{Principals: exactMatch("cluster.local/ns/default/sa/client")})}
+	s.Directory.policies = map[string]*security.Authorization{
+		"a": newPolicy(security.Action_DENY, security.Scope_GLOBAL,
+			&security.Match{Principals: exactMatch("cluster.local/ns/default/sa/client")}),
+	}
 	s.Directory.recheckAdmitted()
 	s.Directory.mu.Unlock()
 	cut := make(chan error, 1)
@@ -84,7 +133,8 @@ func TestPolicyChangeClosesDeniedTunnel(t *testing.T) {
 	case <-time.After(10 * time.Second):
 		t.Error("the tunnel stays open")
 	}
-	if _, err := p.Connect(t.Context(), app); err != hbonepeer.StatusError(http.StatusUnauthorized) { //nolint:errorlint // it is not wrapped
+	if _, err := p.Connect(t.Context(),
+		app); err != hbonepeer.StatusError(http.StatusUnauthorized) { //nolint:errorlint // it is not wrapped
 		t.Errorf("another tunnel: %v, want 401", err)
 	}
 }

@@ -168,12 +168,16 @@ func (p *Pool) HTTP(authority string, keep bool) *http.Client {
 }
 
 // Client is [Pool.HTTP] for connections that are made in another way.
-func NewHTTPClient(connect func(ctx context.Context, authority string) (net.Conn, error), authority string, keep bool) *http.Client {
+func NewHTTPClient(
+	connect func(ctx context.Context, authority string) (net.Conn, error), authority string, keep bool,
+) *http.Client {
 	return &http.Client{
 		Timeout: 10 * time.Second,
 		Transport: &http.Transport{
 			DisableKeepAlives: !keep,
-			DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return connect(ctx, authority) },
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				return connect(ctx, authority)
+			},
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}

@@ -106,7 +106,9 @@ func (s *Server) admit(st tunnelConn, client string, from netip.Addr, address st
 	if err != nil {
 		return nil, err
 	}
-	return s.Directory.Admit(Connection{strings.TrimPrefix(client, "spiffe://"), from, to}, func() { st.Reset(http2.ErrCodeCancel) })
+	return s.Directory.Admit(Connection{strings.TrimPrefix(client, "spiffe://"), from, to}, func() {
+		st.Reset(http2.ErrCodeCancel)
+	})
 }
 
 // join hands on what comes from either side until both have ended, and closes them.

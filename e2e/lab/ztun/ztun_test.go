@@ -28,7 +28,9 @@ type testCA struct {
 func newTestCA(t *testing.T) *testCA { return &testCA{t, testpki.NewCA("mesh")} }
 
 func (m *testCA) issue(spiffe string) *Identity {
-	return &Identity{SPIFFE: spiffe, Roots: m.root.Pool(), Certificate: m.root.Issue(testpki.WorkloadTemplate(spiffe)).TLS()}
+	return &Identity{
+		SPIFFE: spiffe, Roots: m.root.Pool(), Certificate: m.root.Issue(testpki.WorkloadTemplate(spiffe)).TLS(),
+	}
 }
 
 const (
@@ -121,7 +123,8 @@ func TestIdentityIsChecked(t *testing.T) {
 	_, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	if _, err := newTestPool(t, m.issue(clientID), "spiffe://cluster.local/ns/default/sa/other", hbone).Connect(ctx, app); err == nil {
+	if _, err := newTestPool(t, m.issue(clientID), "spiffe://cluster.local/ns/default/sa/other", hbone).Connect(ctx,
+		app); err == nil {
 		t.Error("a server with the wrong identity was accepted")
 	}
 	stranger := newTestCA(t).issue(clientID)

@@ -27,23 +27,29 @@ import (
 func addExtAuthzFilters(hcm object, pod any) object {
 	anyPrincipal := object{"any": true}
 	rules := object{"action": "DENY", "policies": object{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": object{
-		"permissions": []any{object{"url_path": object{"path": object{"prefix": "/authz/"}}}}, "principals": []any{anyPrincipal}}}}
+		"permissions": []any{object{"url_path": object{"path": object{"prefix": "/authz/"}}}},
+		"principals":  []any{anyPrincipal}}}}
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, 0,
-		any(object{"name": "envoy.filters.http.rbac", "typed_config": object{"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
-			"shadow_rules": rules, "shadow_rules_stat_prefix": "istio_ext_authz_"}}),
-		any(object{"name": "envoy.filters.http.ext_authz", "typed_config": object{"@type": "type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz",
-			"transport_api_version": "V3", "grpc_service": object{"envoy_grpc": object{"cluster_name": "authz"}, "timeout": "10s"},
-			"with_request_body": object{"max_request_bytes": 10}, "validate_mutations": true,
-			"filter_enabled_metadata": object{"filter": "envoy.filters.http.rbac", "path": []any{object{"key": "istio_ext_authz_shadow_effective_policy_id"}},
-				"value": object{"string_match": object{"prefix": "istio-ext-authz"}}}}}))
+		any(object{"name": "envoy.filters.http.rbac",
+			"typed_config": object{"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
+				"shadow_rules": rules, "shadow_rules_stat_prefix": "istio_ext_authz_"}}),
+		any(object{"name": "envoy.filters.http.ext_authz",
+			"typed_config": object{"@type": "type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz",
+				"transport_api_version": "V3",
+				"grpc_service":          object{"envoy_grpc": object{"cluster_name": "authz"}, "timeout": "10s"},
+				"with_request_body":     object{"max_request_bytes": 10}, "validate_mutations": true,
+				"filter_enabled_metadata": object{"filter": "envoy.filters.http.rbac",
+					"path":  []any{object{"key": "istio_ext_authz_shadow_effective_policy_id"}},
+					"value": object{"string_match": object{"prefix": "istio-ext-authz"}}}}}))
 	return object{"name": "/authz", "match": object{"prefix": "/authz/"}, "route": object{"cluster": pod}}
 }
 
 // askAboutTCP is the filter for connections.
 var tcpExtAuthzFilter = object{"name": "envoy.filters.network.ext_authz", "typed_config": object{
-	"@type": "type.googleapis.com/envoy.extensions.filters.network.ext_authz.v3.ExtAuthz", "stat_prefix": "tcp", "transport_api_version": "V3",
-	"grpc_service": object{"envoy_grpc": object{"cluster_name": "authz"}, "timeout": "10s"}}}
+	"@type": "type.googleapis.com/envoy.extensions.filters.network.ext_authz.v3.ExtAuthz", "stat_prefix": "tcp",
+	"transport_api_version": "V3",
+	"grpc_service":          object{"envoy_grpc": object{"cluster_name": "authz"}, "timeout": "10s"}}}
 
 // authorization says what the last part of a path names.
 type authzServer struct {
@@ -65,11 +71,14 @@ func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*se
 	case "tcp-authorized", "/authz/ok":
 		return &servicev3.CheckResponse{}, nil
 	case "tcp-unauthorized", "/authz/denied":
-		return &servicev3.CheckResponse{Status: &status.Status{Code: 7}, HttpResponse: &servicev3.CheckResponse_DeniedResponse{
-			DeniedResponse: &servicev3.DeniedHttpResponse{Body: "not you"}}}, nil
+		return &servicev3.CheckResponse{Status: &status.Status{Code: 7},
+			HttpResponse: &servicev3.CheckResponse_DeniedResponse{
+				DeniedResponse: &servicev3.DeniedHttpResponse{Body: "not you"}}}, nil
 	case "/authz/invalid":
-		return &servicev3.CheckResponse{HttpResponse: &servicev3.CheckResponse_OkResponse{OkResponse: &servicev3.OkHttpResponse{
-			Headers: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "x", Value: "a\nb"}}}}}}, nil
+		return &servicev3.CheckResponse{
+			HttpResponse: &servicev3.CheckResponse_OkResponse{OkResponse: &servicev3.OkHttpResponse{
+				Headers: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "x", Value: "a\nb"}}}}},
+		}, nil
 	case "/authz/hangs":
 		close(syncPoint(s.side, query))
 		<-ctx.Done()

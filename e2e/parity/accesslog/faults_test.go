@@ -31,13 +31,17 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-var printDifferences = flag.Bool("differences", false, "print every difference, in the form of testdata/differences.txt, rather than fail")
+var printDifferences = flag.Bool("differences", false,
+	"print every difference, in the form of testdata/differences.txt, rather than fail")
 
 // compared are the operators that tell of a fault. The port of the client tells the lines apart.
 var faultOperators = []string{
-	"RESPONSE_FLAGS", "RESPONSE_FLAGS_LONG", "RESPONSE_CODE", "RESPONSE_CODE_DETAILS", "UPSTREAM_TRANSPORT_FAILURE_REASON",
-	"CONNECTION_TERMINATION_DETAILS", "REQ(:METHOD)", "REQ(:PATH)", "PROTOCOL", "UPSTREAM_PROTOCOL", "BYTES_RECEIVED", "BYTES_SENT",
-	"UPSTREAM_REQUEST_ATTEMPT_COUNT", "UPSTREAM_CLUSTER_RAW", "UPSTREAM_HOST", "ROUTE_NAME", "GRPC_STATUS", "RESP(CONTENT-TYPE)",
+	"RESPONSE_FLAGS", "RESPONSE_FLAGS_LONG", "RESPONSE_CODE", "RESPONSE_CODE_DETAILS",
+	"UPSTREAM_TRANSPORT_FAILURE_REASON",
+	"CONNECTION_TERMINATION_DETAILS", "REQ(:METHOD)", "REQ(:PATH)", "PROTOCOL", "UPSTREAM_PROTOCOL",
+	"BYTES_RECEIVED", "BYTES_SENT",
+	"UPSTREAM_REQUEST_ATTEMPT_COUNT", "UPSTREAM_CLUSTER_RAW", "UPSTREAM_HOST", "ROUTE_NAME", "GRPC_STATUS",
+	"RESP(CONTENT-TYPE)",
 	"REQUESTED_SERVER_NAME", "ACCESS_LOG_TYPE",
 }
 
@@ -61,9 +65,20 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 			if err != nil {
 				panic(err) // it is a number
 			}
-			endpoints = []any{object{"lb_endpoints": []any{object{"endpoint": object{"address": object{"socket_address": object{"address": host, "port_value": n}}}}}}}
+			endpoints = []any{
+				object{
+					"lb_endpoints": []any{
+						object{
+							"endpoint": object{
+								"address": object{"socket_address": object{"address": host, "port_value": n}},
+							},
+						},
+					},
+				},
+			}
 		}
-		c := object{"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC", "connect_timeout": "10s",
+		c := object{"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC",
+			"connect_timeout": "10s",
 			"load_assignment": object{"cluster_name": name, "endpoints": endpoints}}
 		maps.Copy(c, extra)
 		r.Clusters = append(r.Clusters, c)
@@ -73,7 +88,11 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 		"@type": "type.googleapis.com/" + options, "explicit_http_config": object{"http2_protocol_options": object{}}}}}
 	addCluster("empty", "", nil)
 	addCluster("closed", s.Network+".2:1", nil)
-	addCluster("overflow", s.Network+".2:1", object{"circuit_breakers": object{"thresholds": []any{object{"max_requests": 0, "max_pending_requests": 0, "max_connections": 0}}}})
+	addCluster("overflow", s.Network+".2:1", object{
+		"circuit_breakers": object{
+			"thresholds": []any{object{"max_requests": 0, "max_pending_requests": 0, "max_connections": 0}},
+		},
+	})
 	address := startHTTP2Server(s)
 	addCluster("http2", address, http2)
 	addCluster("limits", startRateLimitServer(s), http2)
@@ -86,7 +105,9 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 	setDropOverload(r, 1_000_000)
 	addCluster("nearly-dropped", address, http2)
 	setDropOverload(r, 999_999)
-	addCluster("unresolved", "no-such-host.invalid:80", object{"type": "STRICT_DNS", "dns_lookup_family": "V4_ONLY", "wait_for_warm_on_init": false})
+	addCluster("unresolved", "no-such-host.invalid:80", object{
+		"type": "STRICT_DNS", "dns_lookup_family": "V4_ONLY", "wait_for_warm_on_init": false,
+	})
 	addCluster("tls", startTLSServer(s), object{"transport_socket": upstreamTLSSocket(r)})
 	addCluster("collector", s.Network+".2:1", nil) // nobody reads the spans: what counts is that requests have them
 }
@@ -107,16 +128,26 @@ func connectionManager(listener object) object {
 func addFaultRoutes(listener object, s *sidebyside.Side) {
 	hcm := connectionManager(listener)
 	hcm["access_log"], hcm["forward_client_cert_details"] = accessLoggers(s), "ALWAYS_FORWARD_ONLY"
-	hcm["tracing"] = object{"random_sampling": object{"value": 100}, "provider": object{"name": "zipkin", "typed_config": object{
-		"@type": "type.googleapis.com/envoy.config.trace.v3.ZipkinConfig", "collector_cluster": "collector", "collector_endpoint": "/", "collector_endpoint_version": "HTTP_JSON"}}}
+	hcm["tracing"] = object{"random_sampling": object{"value": 100},
+		"provider": object{"name": "zipkin", "typed_config": object{
+			"@type": "type.googleapis.com/envoy.config.trace.v3.ZipkinConfig", "collector_cluster": "collector",
+			"collector_endpoint": "/", "collector_endpoint_version": "HTTP_JSON"}}}
 	filters := hcm["http_filters"].([]any)
 	router := filters[len(filters)-1].(object)
 	router["typed_config"].(object)["strict_check_headers"] = []any{"x-envoy-max-retries"}
 	hcm["http_filters"] = append(filters[:len(filters)-1], object{"name": "state", "typed_config": object{
-		"@type": "type.googleapis.com/envoy.extensions.filters.http.set_filter_state.v3.Config", "on_request_headers": []any{object{
-			"object_key": "my.text", "factory_key": "envoy.string", "format_string": object{"text_format_source": object{"inline_string": "%REQ(x-state?:path)%"}}}}}}, object{"name": "retries", "typed_config": object{
-		"@type": "type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation", "mutations": object{
-			"request_mutations": []any{object{"append": object{"header": object{"key": "x-envoy-max-retries", "value": "%REQ(x-retries)%"}}}}}}}, router)
+		"@type": "type.googleapis.com/envoy.extensions.filters.http.set_filter_state.v3.Config",
+		"on_request_headers": []any{object{
+			"object_key": "my.text", "factory_key": "envoy.string",
+			"format_string": object{"text_format_source": object{"inline_string": "%REQ(x-state?:path)%"}}}}}},
+		object{"name": "retries", "typed_config": object{
+			"@type": "type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation",
+			"mutations": object{
+				"request_mutations": []any{
+					object{
+						"append": object{"header": object{"key": "x-envoy-max-retries", "value": "%REQ(x-retries)%"}},
+					},
+				}}}}, router)
 	vhost := hcm["route_config"].(object)["virtual_hosts"].([]any)[0].(object)
 	vhost["domains"], vhost["metadata"] = []any{"helloworld:8080"}, sampleMetadata("virtual host")
 	routes := vhost["routes"].([]any)
@@ -137,16 +168,22 @@ func addFaultRoutes(listener object, s *sidebyside.Side) {
 	route("/no-cluster", object{"cluster": "not-there"})
 	route("/empty", object{"cluster": "empty"})
 	route("/closed", object{"cluster": "closed"})
-	route("/retried-closed", object{"cluster": "closed", "retry_policy": object{"retry_on": "connect-failure", "num_retries": 1}})
+	route("/retried-closed", object{
+		"cluster": "closed", "retry_policy": object{"retry_on": "connect-failure", "num_retries": 1},
+	})
 	route("/overflow", object{"cluster": "overflow"})
 	route("/http2", object{"cluster": "http2"})
 	route("/short", object{"cluster": "short"})
 	route("/dropped", object{"cluster": "dropped"})
 	route("/nearly-dropped", object{"cluster": "nearly-dropped"})
 	route("/unresolved", object{"cluster": "unresolved"})
-	route("/max-duration", object{"cluster": pod, "timeout": "0s", "max_stream_duration": object{"max_stream_duration": "1s"}})
+	route("/max-duration", object{
+		"cluster": pod, "timeout": "0s", "max_stream_duration": object{"max_stream_duration": "1s"},
+	})
 	route("/timeout", object{"cluster": pod, "timeout": "1s"})
-	route("/per-try", object{"cluster": pod, "retry_policy": object{"retry_on": "5xx", "num_retries": 1, "per_try_timeout": "0.5s"}})
+	route("/per-try", object{
+		"cluster": pod, "retry_policy": object{"retry_on": "5xx", "num_retries": 1, "per_try_timeout": "0.5s"},
+	})
 	route("/status/503/retried", object{"cluster": pod, "retry_policy": object{"retry_on": "5xx", "num_retries": 2}})
 	route("/idle", object{"cluster": pod, "timeout": "0s", "idle_timeout": "1s"})
 	route("/rewritten", object{"cluster": pod, "prefix_rewrite": "/elsewhere", "host_rewrite_literal": "other:80"})
@@ -154,10 +191,16 @@ func addFaultRoutes(listener object, s *sidebyside.Side) {
 	route("/direct", object{"direct_response": object{"status": 418, "body": object{"inline_string": "teapot"}}})
 	route("/redirect", object{"redirect": object{"path_redirect": "/elsewhere"}})
 	added = append(added,
-		object{"name": "abort", "match": object{"prefix": "/abort"}, "route": object{"cluster": pod}, "typed_per_filter_config": object{
-			"envoy.filters.http.fault": object{"@type": fault, "abort": object{"http_status": 555, "percentage": all}}}},
-		object{"name": "delay", "match": object{"prefix": "/delay"}, "route": object{"cluster": pod}, "typed_per_filter_config": object{
-			"envoy.filters.http.fault": object{"@type": fault, "delay": object{"fixed_delay": "0.05s", "percentage": all}}}})
+		object{"name": "abort", "match": object{"prefix": "/abort"}, "route": object{"cluster": pod},
+			"typed_per_filter_config": object{
+				"envoy.filters.http.fault": object{
+					"@type": fault, "abort": object{"http_status": 555, "percentage": all},
+				}}},
+		object{"name": "delay", "match": object{"prefix": "/delay"}, "route": object{"cluster": pod},
+			"typed_per_filter_config": object{
+				"envoy.filters.http.fault": object{
+					"@type": fault, "delay": object{"fixed_delay": "0.05s", "percentage": all},
+				}}})
 	added = append(append(added, addRateLimitFilters(hcm, pod)...), addExtAuthzFilters(hcm, pod))
 	vhost["routes"] = append(added, routes...)
 }
@@ -167,8 +210,10 @@ var tcpServices = []struct {
 	name, cluster string
 	extra         object
 }{
-	{"tcp", "", nil}, {"tcp-empty", "empty", nil}, {"tcp-closed", "closed", object{"max_connect_attempts": 2}}, {"tcp-no-cluster", "not-there", nil},
-	{"tcp-overflow", "overflow", nil}, {"tcp-duration", "", object{"max_downstream_connection_duration": "2s"}}, {"tcp-idle", "", object{"idle_timeout": "2s"}},
+	{"tcp", "", nil}, {"tcp-empty", "empty", nil}, {"tcp-closed", "closed", object{"max_connect_attempts": 2}},
+	{"tcp-no-cluster", "not-there", nil},
+	{"tcp-overflow", "overflow", nil}, {"tcp-duration", "", object{"max_downstream_connection_duration": "2s"}},
+	{"tcp-idle", "", object{"idle_timeout": "2s"}},
 	{"tcp-authorized", "", nil}, {"tcp-unauthorized", "", nil}, {"tcp-authz-fails", "", nil},
 	{tcpResetService, "", nil},
 	{missingECDSService, "", nil},
@@ -187,16 +232,29 @@ func missingECDSManager(s *sidebyside.Side) object {
 		if err := os.WriteFile(file, []byte("resources: []\n"), 0o600); err != nil {
 			panic(err)
 		}
-		source = object{"path_config_source": object{"path": file}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3"}
+		source = object{
+			"path_config_source": object{"path": file}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3",
+		}
 	}
 	return object{"name": "envoy.filters.network.http_connection_manager", "typed_config": object{
 		"@type":       "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
 		"stat_prefix": missingECDSService, "access_log": accessLoggers(s),
-		"route_config": object{"name": missingECDSService, "virtual_hosts": []any{object{"name": "all", "domains": []any{"*"}, "routes": []any{
-			object{"name": "default", "match": object{"prefix": "/"}, "direct_response": object{"status": 200}}}}}},
+		"route_config": object{"name": missingECDSService,
+			"virtual_hosts": []any{object{"name": "all", "domains": []any{"*"}, "routes": []any{
+				object{"name": "default", "match": object{"prefix": "/"}, "direct_response": object{"status": 200}}}}}},
 		"http_filters": []any{
-			object{"name": "extensions.istio.io/trafficextension/default.missing", "config_discovery": object{"config_source": source, "type_urls": []any{"type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC"}}},
-			object{"name": "envoy.filters.http.router", "typed_config": object{"@type": "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router"}}},
+			object{
+				"name": "extensions.istio.io/trafficextension/default.missing",
+				"config_discovery": object{
+					"config_source": source,
+					"type_urls":     []any{"type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC"},
+				},
+			},
+			object{
+				"name": "envoy.filters.http.router", "typed_config": object{
+					"@type": "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router",
+				},
+			}},
 	}}
 }
 
@@ -212,7 +270,10 @@ func addTCPServices(listener object, s *sidebyside.Side) {
 		if t.cluster == "" {
 			cluster = pod
 		}
-		proxy := object{"@type": "type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy", "stat_prefix": t.name, "cluster": cluster, "access_log": accessLoggers(s)}
+		proxy := object{
+			"@type":       "type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy",
+			"stat_prefix": t.name, "cluster": cluster, "access_log": accessLoggers(s),
+		}
 		maps.Copy(proxy, t.extra)
 		filters := []any{object{"name": "envoy.filters.network.tcp_proxy", "typed_config": proxy}}
 		if strings.Contains(t.name, "auth") {
@@ -244,12 +305,14 @@ func accessLoggers(s *sidebyside.Side) []any {
 	for _, op := range faultOperators {
 		format[op] = "%" + op + "%"
 	}
-	return append(slices.Concat(operatorLoggers(s), filterLoggers(s), shapeLoggers(s), serviceLoggers()), fileLogger(logFile(s), object{"json_format": format}))
+	return append(slices.Concat(operatorLoggers(s), filterLoggers(s), shapeLoggers(s), serviceLoggers()),
+		fileLogger(logFile(s), object{"json_format": format}))
 }
 
 func fileLogger(path string, format object) object {
 	return object{"name": "file", "typed_config": object{
-		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": path, "log_format": format}}
+		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": path,
+		"log_format": format}}
 }
 
 // fault is one of testdata/faults.txt.
@@ -325,7 +388,8 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 			return 0, err
 		}
 		defer func() { _ = conn.Close() }()
-		if _, err := io.WriteString(conn, strings.NewReplacer(`\r`, "\r", `\n`, "\n", `\0`, "\x00", `\t`, "\t", `\xff`, "\xff", `\x7f`, "\x7f", `\x01`, "\x01").Replace(f.request)); err != nil {
+		if _, err := io.WriteString(conn, strings.NewReplacer(`\r`, "\r", `\n`, "\n", `\0`, "\x00", `\t`, "\t", `\xff`,
+			"\xff", `\x7f`, "\x7f", `\x01`, "\x01").Replace(f.request)); err != nil {
 			return 0, err
 		}
 		closeTimer := time.AfterFunc(responseTimeout, func() { _ = conn.Close() })

@@ -53,7 +53,9 @@ func filterLogPath(s *sidebyside.Side, i int) string {
 // filterLoggers log the clients' ports, one logger for each filter.
 func filterLoggers(s *sidebyside.Side) (all []any) {
 	for i, f := range logFilters {
-		l := fileLogger(filterLogPath(s, i), object{"text_format_source": object{"inline_string": "%DOWNSTREAM_REMOTE_PORT%\n"}})
+		l := fileLogger(filterLogPath(s, i), object{
+			"text_format_source": object{"inline_string": "%DOWNSTREAM_REMOTE_PORT%\n"},
+		})
 		l["filter"] = f.filter
 		all = append(all, l)
 	}
@@ -92,7 +94,8 @@ func compareFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Sid
 		if len(differ) > 0 {
 			t.Errorf("filter %q: %s", f.name, strings.Join(differ, "; "))
 		}
-		if len(all) == 0 && !strings.HasPrefix(f.name, "none") || len(all) == len(ports[lab.Envoy]) && !strings.HasPrefix(f.name, "all") {
+		if len(all) == 0 && !strings.HasPrefix(f.name, "none") ||
+			len(all) == len(ports[lab.Envoy]) && !strings.HasPrefix(f.name, "all") {
 			t.Errorf("filter %q says nothing: Envoy logs %d of %d requests", f.name, len(all), len(ports[lab.Envoy]))
 		}
 	}

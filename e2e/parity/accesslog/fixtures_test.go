@@ -88,7 +88,10 @@ func readFixtures(t *testing.T) []*operatorFixture {
 			if normalizers[class] == nil {
 				t.Fatalf("%s:%d: there is no class %q", operatorFile, i+1, class)
 			}
-			all = append(all, &operatorFixture{format: operator, class: class, leadingLines: above, envoyValues: map[string]string{}, waypointValues: map[string]string{}})
+			all = append(all, &operatorFixture{
+				format: operator, class: class, leadingLines: above, envoyValues: map[string]string{},
+				waypointValues: map[string]string{},
+			})
 			above = nil
 		case line == "" || strings.HasPrefix(line, "#"):
 			above = append(above, line)
@@ -172,7 +175,8 @@ func TestEachOperatorHasAFixture(t *testing.T) {
 	}
 	for _, name := range format.Operators() {
 		if !covered[name] && !slices.Contains(operatorsWithoutFixture, name) {
-			t.Errorf("%s has no fixture in %s: write %%%s%% there, and run the tests with -tags envoy -run TestAccessLogsMatchEnvoy -record", name, operatorFile, name)
+			t.Errorf("%s has no fixture in %s: write %%%s%% there, and run the tests with -tags envoy -run "+
+				"TestAccessLogsMatchEnvoy -record", name, operatorFile, name)
 		}
 	}
 }

@@ -25,12 +25,15 @@ var record = flag.Bool("record", false, "write the values that Envoy and we log 
 
 // shown are the requests of testdata/faults.txt whose values the fixtures have. "connect" is the CONNECT of the first.
 var fixtureRequests = []string{
-	"ok", "odd", "ok-2", "ok-upstream-2", "grpc-ok", "grpc-status", "denied-with-body", "direct-response", "rewritten", "tls",
+	"ok", "odd", "ok-2", "ok-upstream-2", "grpc-ok", "grpc-status", "denied-with-body", "direct-response",
+	"rewritten", "tls",
 	"closed-retried", "timeout", "tcp", "tcp-closed", "connect",
 }
 
 // overHTTP2 are those of them that go over HTTP/2 on either side.
-var http2Requests = map[string]bool{"ok-2": true, "ok-upstream-2": true, "grpc-ok": true, "grpc-status": true, "connect": true}
+var http2Requests = map[string]bool{
+	"ok-2": true, "ok-upstream-2": true, "grpc-ok": true, "grpc-status": true, "connect": true,
+}
 
 // The ports of the applications that no tunnel leads to: the same on both sides, so that values are.
 const http2Port, tlsPort = 8081, 8443
@@ -39,7 +42,10 @@ const http2Port, tlsPort = 8081, 8443
 var logForms = []struct {
 	name       string
 	json, omit bool
-}{{"json", true, false}, {"text", false, false}, {"json without empty values", true, true}, {"text without empty values", false, true}}
+}{
+	{"json", true, false}, {"text", false, false}, {"json without empty values", true, true},
+	{"text without empty values", false, true},
+}
 
 // separator parts the values of a line of text.
 const valueSeparator = " ¦ "
@@ -56,13 +62,19 @@ func operatorLoggers(s *sidebyside.Side) (all []any) {
 			names = append(names, f.format)
 			object[f.format] = f.format
 		}
-		format := map[string]any{"omit_empty_values": form.omit, "formatters": []any{map[string]any{"name": "envoy.formatter.req_without_query",
-			"typed_config": map[string]any{"@type": "type.googleapis.com/envoy.extensions.formatter.req_without_query.v3.ReqWithoutQuery"}}}}
+		format := map[string]any{"omit_empty_values": form.omit,
+			"formatters": []any{map[string]any{"name": "envoy.formatter.req_without_query",
+				"typed_config": map[string]any{
+					"@type": "type.googleapis.com/envoy.extensions.formatter.req_without_query.v3.ReqWithoutQuery",
+				}}}}
 		if form.json {
 			object["port"] = "%DOWNSTREAM_REMOTE_PORT%"
 			format["json_format"] = object
 		} else {
-			format["text_format_source"] = map[string]any{"inline_string": strings.Join(append([]string{"%DOWNSTREAM_REMOTE_PORT%"}, names...), valueSeparator) + "\n"}
+			format["text_format_source"] = map[string]any{
+				"inline_string": strings.Join(append([]string{"%DOWNSTREAM_REMOTE_PORT%"}, names...), valueSeparator) +
+					"\n",
+			}
 		}
 		all = append(all, fileLogger(filepath.Join(s.Dir, form.name), format))
 	}
@@ -72,7 +84,8 @@ func operatorLoggers(s *sidebyside.Side) (all []any) {
 // someMetadata has a value of each kind.
 func sampleMetadata(where string) object {
 	return object{"filter_metadata": object{"test": object{
-		"where": where, "number": 1.5, "whole": 7, "yes": true, "none": nil, "list": []any{"a", 1, object{"in": "list"}},
+		"where": where, "number": 1.5, "whole": 7, "yes": true, "none": nil,
+		"list": []any{"a", 1, object{"in": "list"}},
 		"deep": object{"er": object{"est": "below " + where}},
 	}}}
 }
@@ -101,15 +114,18 @@ func upstreamTLSSocket(r *testmesh.Resources) object {
 // serveTLS is an application behind TLS of its own.
 func startTLSServer(s *sidebyside.Side) string {
 	l := s.ListenOn(tlsPort)
-	server := &http.Server{TLSConfig: s.PodTLS(), Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { //nolint:gosec // of this test
-		_, _ = io.WriteString(w, "ok")
-	})}
+	server := &http.Server{TLSConfig: s.PodTLS(),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { //nolint:gosec // of this test
+			_, _ = io.WriteString(w, "ok")
+		})}
 	go func() { _ = server.ServeTLS(l, "", "") }() // ends with the listener
 	return l.Addr().String()
 }
 
 // compareOperators holds the logged values against the fixtures, or writes these.
-func compareOperators(t *testing.T, all []*operatorFixture, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+func compareOperators(
+	t *testing.T, all []*operatorFixture, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int,
+) {
 	envoyLogs, waypointLogs := readOperatorLogs(t, lab.Envoy, all), readOperatorLogs(t, lab.Waypoint, all)
 	for _, f := range all {
 		if *record {
@@ -142,14 +158,17 @@ func compareOperators(t *testing.T, all []*operatorFixture, lab *sidebyside.Lab,
 				if envoyLogs[0][name] != nil {
 					continue
 				}
-				a, b := f.normalizedValue(lab.Envoy, envoyLogs, 0, name, ports[lab.Envoy][name]), f.normalizedValue(lab.Waypoint, waypointLogs, 0, name, ports[lab.Waypoint][name])
+				a, b := f.normalizedValue(lab.Envoy, envoyLogs, 0, name, ports[lab.Envoy][name]),
+					f.normalizedValue(lab.Waypoint, waypointLogs, 0, name, ports[lab.Waypoint][name])
 				if a != b {
 					continue
 				}
-				if (name == "tcp-authz-fails" || name == "tcp-unauthorized") && strings.HasPrefix(f.format, "%UPSTREAM_") {
+				if (name == "tcp-authz-fails" || name == "tcp-unauthorized") &&
+					strings.HasPrefix(f.format, "%UPSTREAM_") {
 					continue // Envoy has dialled the endpoint by the time it refuses the client, and ours has not: docs/reference/envoy-differences.md
 				}
-				a, b = f.normalizedValue(lab.Envoy, envoyLogs, i, name, ports[lab.Envoy][name]), f.normalizedValue(lab.Waypoint, waypointLogs, i, name, ports[lab.Waypoint][name])
+				a, b = f.normalizedValue(lab.Envoy, envoyLogs, i, name, ports[lab.Envoy][name]),
+					f.normalizedValue(lab.Waypoint, waypointLogs, i, name, ports[lab.Waypoint][name])
 				if a != b && (logForms[i].json || f.format != "%QUERY_PARAM(ctl)%") { // docs/reference/envoy-differences.md: control characters
 					t.Errorf("%s of %s as %s: Envoy logs %s, we %s", f.format, name, logForms[i].name, a, b)
 					break // the others are likely to differ in the same way
@@ -202,7 +221,9 @@ func readOperatorLogs(t *testing.T, s *sidebyside.Side, all []*operatorFixture) 
 }
 
 // neutral is an operator's value of a request without what differs from run to run.
-func (f *operatorFixture) normalizedValue(s *sidebyside.Side, lines []map[string]operatorValues, form int, request string, port int) string {
+func (f *operatorFixture) normalizedValue(
+	s *sidebyside.Side, lines []map[string]operatorValues, form int, request string, port int,
+) string {
 	key := strconv.Itoa(port)
 	if request == "connect" {
 		key = "connect " + key
@@ -215,13 +236,16 @@ func (f *operatorFixture) normalizedValue(s *sidebyside.Side, lines []map[string
 	if !ok {
 		return "left out"
 	}
-	if f.class == "packed" && http2Requests[request] || (f.class == "size" || f.class == "tunnel") && request == "connect" {
+	if f.class == "packed" && http2Requests[request] ||
+		(f.class == "size" || f.class == "tunnel") && request == "connect" {
 		return normalizers["number"](v)
 	}
-	if f.class == "size" || f.class == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") && strings.HasSuffix(f.format, "_SENT%") {
+	if f.class == "size" ||
+		f.class == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") && strings.HasSuffix(f.format, "_SENT%") {
 		// One answer takes 0 ms, another 12.
 		serviceTime := strings.Trim(lines[0][key]["%RESP(x-envoy-upstream-service-time)%"], `"`)
-		if n, err := strconv.Atoi(strings.Trim(v, `"`)); err == nil && n > 0 && serviceTime != "null" && serviceTime != "" {
+		if n, err := strconv.Atoi(strings.Trim(v, `"`)); err == nil && n > 0 && serviceTime != "null" &&
+			serviceTime != "" {
 			return strings.ReplaceAll(v, strconv.Itoa(n), strconv.Itoa(n-len(serviceTime)+1))
 		}
 	}

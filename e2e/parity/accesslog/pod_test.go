@@ -91,7 +91,8 @@ func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
 			write("HTTP/1.1 503 No\r\ncontent-type: text/html\r\ncontent-length: 2\r\nconnection: close\r\n\r\nno")
 			return false
 		case "early":
-			write("HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\nconnection: close\r\n\r\n2\r\nok\r\n0\r\nx-sum: 1\r\n\r\n")
+			write("HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 200 OK\r\ntransfer-encoding: " +
+				"chunked\r\nconnection: close\r\n\r\n2\r\nok\r\n0\r\nx-sum: 1\r\n\r\n")
 			return false
 		case "websocket", "websocket-stays":
 			write("HTTP/1.1 101 Switching Protocols\r\nupgrade: websocket\r\nconnection: upgrade\r\n\r\nhello")
@@ -115,35 +116,36 @@ func startHTTP2Server(s *sidebyside.Side) string {
 	l := s.ListenOn(http2Port)
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
-	server := &http.Server{Protocols: protocols, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // of this test
-		_, _ = io.Copy(io.Discard, r.Body) // an error shows in the answer
-		switch r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:] {
-		case "hang":
-			<-r.Context().Done()
-		case "hang-in-body":
-			_, _ = io.WriteString(w, "half")
-			_ = http.NewResponseController(w).Flush()
-			<-r.Context().Done()
-		case "reset":
-			panic(http.ErrAbortHandler)
-		case "cut":
-			_, _ = io.WriteString(w, "half")
-			_ = http.NewResponseController(w).Flush()
-			awaitResponseStarted(s, r.URL.Path)
-			panic(http.ErrAbortHandler)
-		case "grpc":
-			w.Header().Set("Content-Type", "application/grpc")
-			w.Header().Set("Trailer", "Grpc-Status, Grpc-Message")
-			_, _ = w.Write([]byte{0, 0, 0, 0, 0})
-			w.Header().Set("Grpc-Status", "0")
-		case "grpc-fails":
-			w.Header().Set("Content-Type", "application/grpc")
-			w.Header().Set("Grpc-Status", "14")
-			w.Header().Set("Grpc-Message", "busy")
-		default:
-			_, _ = io.WriteString(w, "ok")
-		}
-	})}
+	server := &http.Server{Protocols: protocols,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // of this test
+			_, _ = io.Copy(io.Discard, r.Body) // an error shows in the answer
+			switch r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:] {
+			case "hang":
+				<-r.Context().Done()
+			case "hang-in-body":
+				_, _ = io.WriteString(w, "half")
+				_ = http.NewResponseController(w).Flush()
+				<-r.Context().Done()
+			case "reset":
+				panic(http.ErrAbortHandler)
+			case "cut":
+				_, _ = io.WriteString(w, "half")
+				_ = http.NewResponseController(w).Flush()
+				awaitResponseStarted(s, r.URL.Path)
+				panic(http.ErrAbortHandler)
+			case "grpc":
+				w.Header().Set("Content-Type", "application/grpc")
+				w.Header().Set("Trailer", "Grpc-Status, Grpc-Message")
+				_, _ = w.Write([]byte{0, 0, 0, 0, 0})
+				w.Header().Set("Grpc-Status", "0")
+			case "grpc-fails":
+				w.Header().Set("Content-Type", "application/grpc")
+				w.Header().Set("Grpc-Status", "14")
+				w.Header().Set("Grpc-Message", "busy")
+			default:
+				_, _ = io.WriteString(w, "ok")
+			}
+		})}
 	go func() { _ = server.Serve(l) }() // ends with the listener
 	return l.Addr().String()
 }

@@ -24,16 +24,33 @@ func addRateLimitFilters(hcm object, pod any) []any {
 	)
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
-		any(object{"name": "envoy.filters.http.local_ratelimit", "typed_config": object{"@type": local, "stat_prefix": "local"}}),
-		any(object{"name": "envoy.filters.http.ratelimit", "typed_config": object{"@type": global, "domain": "test", "failure_mode_deny": true, "timeout": "10s",
-			"rate_limit_service": object{"transport_api_version": "V3", "grpc_service": object{"envoy_grpc": object{"cluster_name": "limits"}}}}}))
+		any(object{
+			"name":         "envoy.filters.http.local_ratelimit",
+			"typed_config": object{"@type": local, "stat_prefix": "local"},
+		}),
+		any(object{"name": "envoy.filters.http.ratelimit",
+			"typed_config": object{"@type": global, "domain": "test", "failure_mode_deny": true, "timeout": "10s",
+				"rate_limit_service": object{
+					"transport_api_version": "V3",
+					"grpc_service":          object{"envoy_grpc": object{"cluster_name": "limits"}},
+				}}}))
 	all := object{"default_value": object{"numerator": 100}}
-	routes := []any{object{"name": "/limited", "match": object{"prefix": "/limited"}, "route": object{"cluster": pod}, "typed_per_filter_config": object{
-		"envoy.filters.http.local_ratelimit": object{"@type": local, "stat_prefix": "limited", "filter_enabled": all, "filter_enforced": all,
-			"token_bucket": object{"max_tokens": 0, "fill_interval": "1s"}}}}}
+	routes := []any{
+		object{"name": "/limited", "match": object{"prefix": "/limited"}, "route": object{"cluster": pod},
+			"typed_per_filter_config": object{
+				"envoy.filters.http.local_ratelimit": object{"@type": local, "stat_prefix": "limited",
+					"filter_enabled":  all,
+					"filter_enforced": all,
+					"token_bucket":    object{"max_tokens": 0, "fill_interval": "1s"}}}},
+	}
 	for _, path := range []string{"/over-limit", "/limit-unknown", "/limit-hangs"} {
-		routes = append(routes, object{"name": path, "match": object{"prefix": path}, "route": object{"cluster": pod, "rate_limits": []any{
-			object{"actions": []any{object{"request_headers": object{"header_name": ":path", "descriptor_key": "path"}}}}}}})
+		routes = append(routes,
+			object{"name": path, "match": object{"prefix": path}, "route": object{"cluster": pod, "rate_limits": []any{
+				object{
+					"actions": []any{
+						object{"request_headers": object{"header_name": ":path", "descriptor_key": "path"}},
+					},
+				}}}})
 	}
 	return routes
 }
@@ -44,10 +61,14 @@ type rateLimitServer struct {
 	side *sidebyside.Side
 }
 
-func (s *rateLimitServer) ShouldRateLimit(ctx context.Context, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
+func (s *rateLimitServer) ShouldRateLimit(
+	ctx context.Context, q *servicev3.RateLimitRequest,
+) (*servicev3.RateLimitResponse, error) {
 	switch path, query, _ := strings.Cut(q.GetDescriptors()[0].GetEntries()[0].GetValue(), "?"); path {
 	case "/over-limit":
-		return &servicev3.RateLimitResponse{OverallCode: servicev3.RateLimitResponse_OVER_LIMIT, RawBody: []byte("slower")}, nil
+		return &servicev3.RateLimitResponse{
+			OverallCode: servicev3.RateLimitResponse_OVER_LIMIT, RawBody: []byte("slower"),
+		}, nil
 	case "/limit-hangs":
 		close(syncPoint(s.side, query))
 		<-ctx.Done()

@@ -31,15 +31,25 @@ import (
 // serviceLoggers log to an access log service, HTTP and TCP, and to an OpenTelemetry collector, which is the same process.
 func serviceLoggers() []any {
 	tags := []any{
-		object{"tag": "literal", "literal": object{"value": "l"}}, object{"tag": "missing", "request_header": object{"name": "x-none"}},
+		object{"tag": "literal", "literal": object{"value": "l"}},
+		object{"tag": "missing", "request_header": object{"name": "x-none"}},
 		object{"tag": "default", "request_header": object{"name": "x-none", "default_value": "d"}},
-		object{"tag": "header", "request_header": object{"name": "x-twice"}}, object{"tag": "format", "value": "%REQ(:METHOD)% %REQ(x-none)%"},
-		object{"tag": "route", "metadata": object{"kind": object{"route": object{}}, "metadata_key": object{"key": "test", "path": []any{object{"key": "deep"}}}}},
+		object{"tag": "header", "request_header": object{"name": "x-twice"}},
+		object{"tag": "format", "value": "%REQ(:METHOD)% %REQ(x-none)%"},
+		object{
+			"tag": "route", "metadata": object{
+				"kind":         object{"route": object{}},
+				"metadata_key": object{"key": "test", "path": []any{object{"key": "deep"}}},
+			},
+		},
 	}
 	common := func(name string) object {
-		return object{"log_name": name, "transport_api_version": "V3", "buffer_flush_interval": "0.3s", "custom_tags": tags,
-			"grpc_service":                object{"envoy_grpc": object{"cluster_name": "logs"}},
-			"filter_state_objects_to_log": []any{"my.text", "io.istio.peer_principal", "envoy.filters.http.grpc_stats", "none"}}
+		return object{"log_name": name, "transport_api_version": "V3", "buffer_flush_interval": "0.3s",
+			"custom_tags":  tags,
+			"grpc_service": object{"envoy_grpc": object{"cluster_name": "logs"}},
+			"filter_state_objects_to_log": []any{
+				"my.text", "io.istio.peer_principal", "envoy.filters.http.grpc_stats", "none",
+			}}
 	}
 	const kind = "type.googleapis.com/envoy.extensions.access_loggers."
 	text := func(s string) object { return object{"string_value": s} }
@@ -47,20 +57,40 @@ func serviceLoggers() []any {
 	delete(otel, "custom_tags")
 	delete(otel, "filter_state_objects_to_log")
 	return []any{
-		object{"name": "http", "typed_config": object{"@type": kind + "grpc.v3.HttpGrpcAccessLogConfig", "common_config": common("http"),
-			"additional_request_headers_to_log":   []any{"X-Twice", "x-odd", "x-empty", "x-none", ":path"},
-			"additional_response_headers_to_log":  []any{":status", "Content-Type", "x-none"},
-			"additional_response_trailers_to_log": []any{"grpc-status", "x-none"}}},
-		object{"name": "tcp", "typed_config": object{"@type": kind + "grpc.v3.TcpGrpcAccessLogConfig", "common_config": common("tcp")}},
-		object{"name": "otel", "typed_config": object{"@type": kind + "open_telemetry.v3.OpenTelemetryAccessLogConfig", "common_config": otel,
-			"custom_tags": tags, "filter_state_objects_to_log": []any{"my.text", "io.istio.peer_principal", "none"},
-			"body": text("%REQ(:METHOD)% %REQ(x-none)%"),
-			"attributes": object{"values": []any{
-				object{"key": "port", "value": text("%DOWNSTREAM_REMOTE_PORT%")}, object{"key": "code", "value": text("%RESPONSE_CODE%")},
-				object{"key": "none", "value": text("%REQ(x-none)%")}, object{"key": "metadata", "value": text("%METADATA(ROUTE:test:deep)%")},
-				object{"key": "list", "value": object{"array_value": object{"values": []any{text("%PROTOCOL%"), text("plain")}}}},
-				object{"key": "map", "value": object{"kvlist_value": object{"values": []any{object{"key": "%PROTOCOL%", "value": text("%PROTOCOL%")}}}}},
-			}}}},
+		object{"name": "http",
+			"typed_config": object{"@type": kind + "grpc.v3.HttpGrpcAccessLogConfig", "common_config": common("http"),
+				"additional_request_headers_to_log":   []any{"X-Twice", "x-odd", "x-empty", "x-none", ":path"},
+				"additional_response_headers_to_log":  []any{":status", "Content-Type", "x-none"},
+				"additional_response_trailers_to_log": []any{"grpc-status", "x-none"}}},
+		object{
+			"name": "tcp", "typed_config": object{
+				"@type": kind + "grpc.v3.TcpGrpcAccessLogConfig", "common_config": common("tcp"),
+			},
+		},
+		object{
+			"name": "otel", "typed_config": object{"@type": kind + "open_telemetry.v3.OpenTelemetryAccessLogConfig",
+				"common_config":               otel,
+				"custom_tags":                 tags,
+				"filter_state_objects_to_log": []any{"my.text", "io.istio.peer_principal", "none"},
+				"body":                        text("%REQ(:METHOD)% %REQ(x-none)%"),
+				"attributes": object{"values": []any{
+					object{"key": "port", "value": text("%DOWNSTREAM_REMOTE_PORT%")},
+					object{"key": "code", "value": text("%RESPONSE_CODE%")},
+					object{"key": "none", "value": text("%REQ(x-none)%")},
+					object{"key": "metadata", "value": text("%METADATA(ROUTE:test:deep)%")},
+					object{
+						"key":   "list",
+						"value": object{"array_value": object{"values": []any{text("%PROTOCOL%"), text("plain")}}},
+					},
+					object{
+						"key": "map", "value": object{
+							"kvlist_value": object{
+								"values": []any{object{"key": "%PROTOCOL%", "value": text("%PROTOCOL%")}},
+							},
+						},
+					},
+				}}},
+		},
 	}
 }
 
@@ -108,7 +138,9 @@ func (s *logService) StreamAccessLogs(stream alsv3.AccessLogService_StreamAccess
 	}
 }
 
-func (s *logService) Export(_ context.Context, q *logspb.ExportLogsServiceRequest) (*logspb.ExportLogsServiceResponse, error) {
+func (s *logService) Export(
+	_ context.Context, q *logspb.ExportLogsServiceRequest,
+) (*logspb.ExportLogsServiceResponse, error) {
 	for _, r := range q.GetResourceLogs() {
 		for _, scope := range r.GetScopeLogs() {
 			for _, record := range scope.GetLogRecords() {
@@ -140,7 +172,8 @@ func allFaultsLogged(s *sidebyside.Side, all []faultCase, ports map[string]int) 
 	defer service.mu.Unlock()
 	for _, f := range all {
 		for _, logger := range []string{"http", "tcp", "otel"} {
-			if !malformedRequests.MatchString(f.name) && service.entries[fmt.Sprint(logger, " ", ports[f.name])] == nil {
+			if !malformedRequests.MatchString(f.name) &&
+				service.entries[fmt.Sprint(logger, " ", ports[f.name])] == nil {
 				return false
 			}
 		}
@@ -169,7 +202,8 @@ func flatten(into map[string]string, at string, v any) {
 }
 
 // varying are fields of which it counts that they are there: times, sizes that compression or times have a part in, ids, ports.
-var varyingFields = regexp.MustCompile(`(?i)time|duration$|bytes|traceid|spanid|streamid|requestid|portvalue|^attributes\.port`)
+var varyingFields = regexp.MustCompile(
+	`(?i)time|duration$|bytes|traceid|spanid|streamid|requestid|portvalue|^attributes\.port`)
 
 // compareServices holds what the services got against each other.
 func compareServices(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {

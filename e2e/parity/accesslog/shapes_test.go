@@ -70,12 +70,14 @@ func compareShapes(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Side
 				if name == "connect" {
 					continue // another listener logs it
 				}
-				envoyLine, waypointLine := lines[lab.Envoy][strconv.Itoa(ports[lab.Envoy][name])], lines[lab.Waypoint][strconv.Itoa(ports[lab.Waypoint][name])]
+				envoyLine, waypointLine := lines[lab.Envoy][strconv.Itoa(ports[lab.Envoy][name])],
+					lines[lab.Waypoint][strconv.Itoa(ports[lab.Waypoint][name])]
 				if envoyLine == "" {
 					t.Errorf("%s of %s: Envoy logs nothing", shape, name)
 				}
 				if envoyLine != waypointLine {
-					t.Errorf("%s of %s, omit_empty_values %v:\n\tEnvoy %s\n\twe    %s", shape, name, omit, envoyLine, waypointLine)
+					t.Errorf("%s of %s, omit_empty_values %v:\n\tEnvoy %s\n\twe    %s", shape, name, omit,
+						envoyLine, waypointLine)
 					break // the others are likely to differ in the same way
 				}
 			}

@@ -57,7 +57,8 @@ func (g *filterGroup) configure(r *testmesh.Resources) {
 	isRBAC := func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), isRBAC) // any method passes
 	for i, c := range g.Filters {
-		filters = slices.Insert(filters, len(filters)-1, any(object{"name": fmt.Sprint("filter-", i), "typed_config": c}))
+		filters = slices.Insert(filters, len(filters)-1,
+			any(object{"name": fmt.Sprint("filter-", i), "typed_config": c}))
 	}
 	hcm["http_filters"] = filters
 	host := hcm["route_config"].(object)["virtual_hosts"].([]any)[0].(object)
@@ -120,7 +121,8 @@ func gunzip(b []byte) []byte {
 }
 
 // dull are headers that the proxies add whatever the filters do; e2e/routing, e2e/accesslog and e2e/tracing look at them.
-var ignoredHeaders = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "X-Envoy-Attempt-Count", "User-Agent",
+var ignoredHeaders = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time",
+	"X-Envoy-Attempt-Count", "User-Agent",
 	"X-Envoy-Expected-Rq-Timeout-Ms", "Server"}
 
 func formatHeaders(h http.Header) string {
@@ -186,7 +188,8 @@ func sendRequest(client *http.Client, request string) (map[string]string, error)
 			method = w
 		}
 	}
-	req, err := http.NewRequest(method, "http://a"+path, strings.NewReader(body)) //nolint:noctx // the client has a timeout
+	req, err := http.NewRequest(method, "http://a"+path,
+		strings.NewReader(body)) //nolint:noctx // the client has a timeout
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +207,8 @@ func sendRequest(client *http.Client, request string) (map[string]string, error)
 		text = []byte("compressed")
 	}
 	return map[string]string{
-		"status": strconv.Itoa(resp.StatusCode), "headers": formatHeaders(resp.Header), "trailers": formatHeaders(resp.Trailer), "body": string(text),
+		"status": strconv.Itoa(resp.StatusCode), "headers": formatHeaders(resp.Header),
+		"trailers": formatHeaders(resp.Trailer), "body": string(text),
 	}, err
 }
 
@@ -223,18 +227,24 @@ func TestSameAsEnvoy(t *testing.T) {
 			})
 			got := map[*sidebyside.Side][]sidebyside.Outcome{}
 			lab.Each(func(s *sidebyside.Side) {
-				for v, client := range []*http.Client{s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true)} {
+				for v, client := range []*http.Client{
+					s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true),
+				} {
 					for _, request := range g.Requests {
 						o, err := sendRequest(client, request)
 						if err != nil {
 							o = map[string]string{"error": "some"}
 							t.Logf("%s: %s: %v", s.Name, request, err)
 						}
-						got[s] = append(got[s], sidebyside.Outcome{Case: g.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
+						got[s] = append(got[s], sidebyside.Outcome{
+							Case: g.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o,
+						})
 					}
 				}
 			})
-			lab.Compare(t, got, []string{".compressor.", "csrf.", "api_key_auth.", "set_metadata.", "json_to_metadata.", "ip_tagging."}, "testdata/differences-"+g.Name+".txt")
+			lab.Compare(t, got, []string{
+				".compressor.", "csrf.", "api_key_auth.", "set_metadata.", "json_to_metadata.", "ip_tagging.",
+			}, "testdata/differences-"+g.Name+".txt")
 		})
 	}
 }

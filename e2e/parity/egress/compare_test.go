@@ -62,7 +62,10 @@ func (c *originationCase) clusterConfig(address, ca string) object {
 		maps.Copy(v, c.Validation)
 		common["validation_context"] = v
 	}
-	context := object{"@type": "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", "common_tls_context": common}
+	context := object{
+		"@type":              "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext",
+		"common_tls_context": common,
+	}
 	maps.Copy(context, c.TLS)
 	o["transport_socket"] = object{"name": "envoy.transport_sockets.tls", "typed_config": context}
 	return o
@@ -80,7 +83,8 @@ func startTLSServer(t *testing.T, s *sidebyside.Side) (address, ca string) {
 	server.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
 	server.StartTLS()
 	t.Cleanup(server.Close)
-	return server.Listener.Addr().String(), string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+	return server.Listener.Addr().String(),
+		string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 }
 
 func TestSameAsEnvoy(t *testing.T) {
@@ -91,7 +95,9 @@ func TestSameAsEnvoy(t *testing.T) {
 		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 			address, ca := startTLSServer(t, s)
 			hcm := sidebyside.ConnectionManager(r)
-			hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" })
+			hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
+				return f.(object)["name"] == "envoy.filters.http.rbac"
+			})
 			var routes []any
 			for i := range f.Cases {
 				c := &f.Cases[i]
@@ -102,7 +108,9 @@ func TestSameAsEnvoy(t *testing.T) {
 				}
 				routes = append(routes, object{"name": c.Name, "match": object{"path": "/" + c.Name}, "route": action})
 			}
-			hcm["route_config"].(object)["virtual_hosts"] = []any{object{"name": "all", "domains": []any{"*"}, "routes": routes}}
+			hcm["route_config"].(object)["virtual_hosts"] = []any{
+				object{"name": "all", "domains": []any{"*"}, "routes": routes},
+			}
 		},
 	})
 	got := map[*sidebyside.Side][]sidebyside.Outcome{}

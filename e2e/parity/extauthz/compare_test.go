@@ -53,21 +53,31 @@ func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
 
 // mark is an RBAC filter as istiod puts it before ext_authz: its shadow rules mark the requests with x-mark.
 var shadowRBACFilter = object{"name": "envoy.filters.http.rbac", "typed_config": object{
-	"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC", "shadow_rules_stat_prefix": "istio_ext_authz_",
-	"shadow_rules": object{"action": "DENY", "policies": object{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": object{
-		"permissions": []any{object{"header": object{"name": "x-mark", "present_match": true}}}, "principals": []any{object{"any": true}}}}}}}
+	"@type":                    "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
+	"shadow_rules_stat_prefix": "istio_ext_authz_",
+	"shadow_rules": object{"action": "DENY",
+		"policies": object{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": object{
+			"permissions": []any{object{"header": object{"name": "x-mark", "present_match": true}}},
+			"principals":  []any{object{"any": true}}}}}}}
 
 // configure adds the clusters of the services, a filter and a virtual host for each case.
 func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []filterCase) {
-	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("authz", overGRPC, true), sidebyside.StaticCluster("authz-http", overHTTP, false), sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
+	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("authz", overGRPC, true),
+		sidebyside.StaticCluster("authz-http", overHTTP, false),
+		sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
 	hcm := sidebyside.ConnectionManager(r)
-	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }) // any method passes
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
+		return f.(object)["name"] == "envoy.filters.http.rbac"
+	}) // any method passes
 	added := []any{shadowRBACFilter}
 	rc := hcm["route_config"].(object)
 	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
 	var hosts []any
 	for i, c := range cases {
-		added = append(added, object{"name": filterName(i), "typed_config": merge(object{"@type": extAuthzTypeURL, "transport_api_version": "V3"}, c.Filter)})
+		added = append(added, object{
+			"name":         filterName(i),
+			"typed_config": merge(object{"@type": extAuthzTypeURL, "transport_api_version": "V3"}, c.Filter),
+		})
 		perRoute, perHost := object{}, object{}
 		for k := range cases {
 			if k != i {
@@ -81,13 +91,21 @@ func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []fi
 			perHost[filterName(i)] = merge(object{"@type": extAuthzTypeURL + "PerRoute"}, c.Host)
 		}
 		route := func(name string, match object) object {
-			return object{"name": name, "match": match, "route": object{"cluster": pod}, "typed_per_filter_config": perRoute,
+			return object{"name": name, "match": match, "route": object{"cluster": pod},
+				"typed_per_filter_config": perRoute,
 				"request_headers_to_add": []any{object{"header": object{"key": "x-route", "value": name}},
-					object{"header": object{"key": "x-shadow", "value": "%FILTER_STATE(" + filterName(i) + ".shadow:PLAIN)%"}}},
+					object{
+						"header": object{
+							"key": "x-shadow", "value": "%FILTER_STATE(" + filterName(i) + ".shadow:PLAIN)%",
+						},
+					}},
 				"metadata": object{"filter_metadata": object{"plans": object{"plan": "gold"}}}}
 		}
-		hosts = append(hosts, object{"name": c.Name, "domains": []any{caseHost(i)}, "typed_per_filter_config": perHost, "routes": []any{
-			route("special", object{"prefix": "/", "headers": []any{object{"name": "x-special", "present_match": true}}}), route("plain", object{"prefix": "/"})}})
+		hosts = append(hosts,
+			object{"name": c.Name, "domains": []any{caseHost(i)}, "typed_per_filter_config": perHost, "routes": []any{
+				route("special", object{
+					"prefix": "/", "headers": []any{object{"name": "x-special", "present_match": true}},
+				}), route("plain", object{"prefix": "/"})}})
 	}
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, added...)
 	rc["virtual_hosts"] = hosts
@@ -96,7 +114,10 @@ func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []fi
 func merge(a, b object) object { maps.Copy(a, b); return a }
 
 // dull are headers that the proxies add whether somebody is asked or not; e2e/accesslog and e2e/tracing look at them.
-var ignoredHeaders = []string{"X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "Traceparent", "Tracestate", "X-Envoy-Attempt-Count", "User-Agent"}
+var ignoredHeaders = []string{
+	"X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "Traceparent", "Tracestate",
+	"X-Envoy-Attempt-Count", "User-Agent",
+}
 
 func formatHeaders(h http.Header) string {
 	var lines []string
@@ -151,7 +172,8 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 	if body != "" {
 		reader = strings.NewReader(body)
 	}
-	req, err := http.NewRequest(method, "http://"+host+path+separator+"id="+id, reader) //nolint:noctx // the client has a timeout
+	req, err := http.NewRequest(method, "http://"+host+path+separator+"id="+id,
+		reader) //nolint:noctx // the client has a timeout
 	if err != nil {
 		return nil, err
 	}
@@ -163,7 +185,10 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 	}
 	defer func() { _ = resp.Body.Close() }()
 	text, err := io.ReadAll(resp.Body)
-	return map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": strings.ReplaceAll(string(text), id, "ID"), "headers": formatHeaders(resp.Header)}, err
+	return map[string]string{
+		"status": fmt.Sprint(resp.StatusCode), "body": strings.ReplaceAll(string(text), id, "ID"),
+		"headers": formatHeaders(resp.Header),
+	}, err
 }
 
 func TestSameAsEnvoy(t *testing.T) {
@@ -177,7 +202,9 @@ func TestSameAsEnvoy(t *testing.T) {
 		Serve: serveEcho,
 		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 			if services[s.Name] == nil {
-				services[s.Name] = &authzServer{grpcResponses: f.GRPC, httpResponses: f.HTTP, received: map[string]string{}}
+				services[s.Name] = &authzServer{
+					grpcResponses: f.GRPC, httpResponses: f.HTTP, received: map[string]string{},
+				}
 			}
 			server := grpc.NewServer()
 			servicev3.RegisterAuthorizationServer(server, services[s.Name])
@@ -194,7 +221,9 @@ func TestSameAsEnvoy(t *testing.T) {
 	for i, s := range sides {
 		for v := range 2 {
 			client := s.Client().HTTP(sidebyside.Authority, v == 1)
-			all.Go(func() { outcomes[i][v] = sendAllRequests(t, client, v, f.Cases, services[s.Name], s == lab.Waypoint) })
+			all.Go(func() {
+				outcomes[i][v] = sendAllRequests(t, client, v, f.Cases, services[s.Name], s == lab.Waypoint)
+			})
 		}
 	}
 	all.Wait()
@@ -206,7 +235,9 @@ func TestSameAsEnvoy(t *testing.T) {
 }
 
 // askAll makes the requests of all cases in one version of HTTP.
-func sendAllRequests(t *testing.T, client *http.Client, v int, cases []filterCase, authz *authzServer, isWaypoint bool) (got []sidebyside.Outcome) {
+func sendAllRequests(
+	t *testing.T, client *http.Client, v int, cases []filterCase, authz *authzServer, isWaypoint bool,
+) (got []sidebyside.Outcome) {
 	for i, c := range cases {
 		for k, request := range c.Requests {
 			id := fmt.Sprintf("id-%d-%d-%d", i, k, v)
@@ -218,7 +249,9 @@ func sendAllRequests(t *testing.T, client *http.Client, v int, cases []filterCas
 			if o["asked"] = authz.receivedRequests()[id]; isWaypoint {
 				o["asked"] = stripPrincipals(o["asked"])
 			}
-			got = append(got, sidebyside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
+			got = append(got, sidebyside.Outcome{
+				Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o,
+			})
 		}
 	}
 	return got
@@ -239,7 +272,8 @@ func extendTimeouts(o object) {
 // anonymous takes the principals out of a question of ours. Envoy knows none inside a tunnel.
 func stripPrincipals(checkRequest string) string {
 	for _, account := range []string{"client", "waypoint"} {
-		checkRequest = strings.Replace(checkRequest, `,"principal":"spiffe://cluster.local/ns/default/sa/`+account+`"`, "", 1)
+		checkRequest = strings.Replace(checkRequest,
+			`,"principal":"spiffe://cluster.local/ns/default/sa/`+account+`"`, "", 1)
 	}
 	return checkRequest
 }

@@ -45,14 +45,20 @@ func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
 
 // configure adds the processor's cluster, and a filter and a virtual host for each case.
 func configureCases(r *testmesh.Resources, address string, cases []filterCase) {
-	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("processor", address, true), sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
+	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("processor", address, true),
+		sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
 	hcm := sidebyside.ConnectionManager(r)
-	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }) // any method passes
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
+		return f.(object)["name"] == "envoy.filters.http.rbac"
+	}) // any method passes
 	rc := hcm["route_config"].(object)
 	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
 	var added, hosts []any
 	for i, c := range cases {
-		config := object{"@type": extProcTypePrefix + "ExternalProcessor", "grpc_service": object{"envoy_grpc": object{"cluster_name": "processor"}}}
+		config := object{
+			"@type":        extProcTypePrefix + "ExternalProcessor",
+			"grpc_service": object{"envoy_grpc": object{"cluster_name": "processor"}},
+		}
 		if c.UseGoogleGRPC {
 			config["grpc_service"] = object{"google_grpc": object{"target_uri": address, "stat_prefix": "processor"}}
 		}
@@ -71,18 +77,22 @@ func configureCases(r *testmesh.Resources, address string, cases []filterCase) {
 			perRoute[filterName(i)] = object{"@type": extProcTypePrefix + "ExtProcPerRoute", "overrides": c.Route}
 		}
 		route := func(name string, match object) object {
-			return object{"name": name, "match": match, "route": object{"cluster": pod}, "typed_per_filter_config": perRoute,
-				"request_headers_to_add": []any{object{"header": object{"key": "x-route", "value": name}}}}
+			return object{"name": name, "match": match, "route": object{"cluster": pod},
+				"typed_per_filter_config": perRoute,
+				"request_headers_to_add":  []any{object{"header": object{"key": "x-route", "value": name}}}}
 		}
 		hosts = append(hosts, object{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
-			route("special", object{"prefix": "/", "headers": []any{object{"name": "x-special", "present_match": true}}}), route("plain", object{"prefix": "/"})}})
+			route("special", object{
+				"prefix": "/", "headers": []any{object{"name": "x-special", "present_match": true}},
+			}), route("plain", object{"prefix": "/"})}})
 	}
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, added...)
 	rc["virtual_hosts"] = hosts
 }
 
 // dull are headers that the proxies add whether somebody is shown them or not; e2e/accesslog and e2e/tracing look at them.
-var ignoredHeaders = []string{"x-request-id", "x-forwarded-proto", "x-envoy-upstream-service-time", "traceparent", "tracestate", "x-envoy-attempt-count", "user-agent", "date", "server",
+var ignoredHeaders = []string{"x-request-id", "x-forwarded-proto", "x-envoy-upstream-service-time", "traceparent",
+	"tracestate", "x-envoy-attempt-count", "user-agent", "date", "server",
 	"x-envoy-expected-rq-timeout-ms", "accept-encoding"}
 
 func TestSameAsEnvoy(t *testing.T) {
@@ -107,7 +117,9 @@ func TestSameAsEnvoy(t *testing.T) {
 	lab.EachParallel(func(s *sidebyside.Side) {
 		var outcomes []sidebyside.Outcome
 		p := processors[s.Name]
-		clients := []*http.Client{s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true)}
+		clients := []*http.Client{
+			s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true),
+		}
 		for i, c := range cases {
 			for _, request := range c.Requests {
 				for v, client := range clients {
@@ -117,7 +129,9 @@ func TestSameAsEnvoy(t *testing.T) {
 						p.awaitStream()
 					}
 					o["shown"] = s.Normalize(p.transcript())
-					outcomes = append(outcomes, sidebyside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
+					outcomes = append(outcomes, sidebyside.Outcome{
+						Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o,
+					})
 				}
 			}
 		}

@@ -126,8 +126,12 @@ func continueResponse(phase string) *servicev3.ProcessingResponse {
 }
 
 func streamedBodyResponse(phase string, b []byte, end bool) *servicev3.ProcessingResponse {
-	r := &servicev3.BodyResponse{Response: &servicev3.CommonResponse{BodyMutation: &servicev3.BodyMutation{Mutation: &servicev3.BodyMutation_StreamedResponse{
-		StreamedResponse: &servicev3.StreamedBodyResponse{Body: b, EndOfStream: end}}}}}
+	r := &servicev3.BodyResponse{
+		Response: &servicev3.CommonResponse{
+			BodyMutation: &servicev3.BodyMutation{Mutation: &servicev3.BodyMutation_StreamedResponse{
+				StreamedResponse: &servicev3.StreamedBodyResponse{Body: b, EndOfStream: end}}},
+		},
+	}
 	if phase == "request_body" {
 		return &servicev3.ProcessingResponse{Response: &servicev3.ProcessingResponse_RequestBody{RequestBody: r}}
 	}
@@ -174,7 +178,8 @@ func describeRequest(q *servicev3.ProcessingRequest) (phase, text string, end bo
 		text += fmt.Sprintf(" %s=%s", name, sortedJSON(q.GetMetadataContext().GetFilterMetadata()[name].AsMap()))
 	}
 	if c := q.GetProtocolConfig(); c != nil {
-		text += fmt.Sprintf(" [%v %v %v]", c.GetRequestBodyMode(), c.GetResponseBodyMode(), c.GetSendBodyWithoutWaitingForHeaderResponse())
+		text += fmt.Sprintf(" [%v %v %v]", c.GetRequestBodyMode(), c.GetResponseBodyMode(),
+			c.GetSendBodyWithoutWaitingForHeaderResponse())
 	}
 	return phase, text, end
 }

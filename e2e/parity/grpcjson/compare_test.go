@@ -55,7 +55,8 @@ func newShopService(t *testing.T) *shopService {
 		t.Fatal(err)
 	}
 	set := &descriptorpb.FileDescriptorSet{File: []*descriptorpb.FileDescriptorProto{
-		protodesc.ToFileDescriptorProto(descriptorpb.File_google_protobuf_descriptor_proto), protodesc.ToFileDescriptorProto(annotations.File_google_api_http_proto),
+		protodesc.ToFileDescriptorProto(descriptorpb.File_google_protobuf_descriptor_proto),
+		protodesc.ToFileDescriptorProto(annotations.File_google_api_http_proto),
 		protodesc.ToFileDescriptorProto(annotations.File_google_api_annotations_proto), file,
 	}}
 	files, err := protodesc.NewFiles(set)
@@ -129,7 +130,8 @@ func (s *shopService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return
 		}
-		_, _ = w.Write(append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(b))), b...)) //nolint:gosec // it is short
+		_, _ = w.Write(append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(b))),
+			b...)) //nolint:gosec // it is short
 	}
 	w.Header().Set("Grpc-Status", map[bool]string{true: "13", false: "0"}[id == "late"])
 }
@@ -145,8 +147,14 @@ func TestSameAsEnvoy(t *testing.T) {
 		t.Fatal(err)
 	}
 	options := map[string]object{
-		"plain":     {},
-		"options":   {"auto_mapping": true, "ignore_unknown_query_parameters": true, "print_options": object{"always_print_primitive_fields": true, "preserve_proto_field_names": true, "stream_newline_delimited": true}},
+		"plain": {},
+		"options": {
+			"auto_mapping": true, "ignore_unknown_query_parameters": true,
+			"print_options": object{
+				"always_print_primitive_fields": true, "preserve_proto_field_names": true,
+				"stream_newline_delimited": true,
+			},
+		},
 		"converted": {"convert_grpc_status": true, "print_options": object{"stream_sse_style_delimited": true}},
 	}
 	names := slices.Sorted(maps.Keys(options))
@@ -156,11 +164,17 @@ func TestSameAsEnvoy(t *testing.T) {
 				Serve: s.serve, Port: testmesh.HTTP2,
 				Edit: func(_ *sidebyside.Side, r *testmesh.Resources) {
 					hcm := sidebyside.ConnectionManager(r)
-					filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" })
-					config := object{"@type": "type.googleapis.com/envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder",
-						"proto_descriptor_bin": base64.StdEncoding.EncodeToString(s.descriptorSet), "services": []any{"shop.Cart"}}
+					filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
+						return f.(object)["name"] == "envoy.filters.http.rbac"
+					})
+					config := object{
+						"@type":                "type.googleapis.com/envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder",
+						"proto_descriptor_bin": base64.StdEncoding.EncodeToString(s.descriptorSet),
+						"services":             []any{"shop.Cart"},
+					}
 					maps.Copy(config, options[name])
-					hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "transcoder", "typed_config": config}))
+					hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
+						any(object{"name": "transcoder", "typed_config": config}))
 				},
 			})
 			got := map[*sidebyside.Side][]sidebyside.Outcome{}
@@ -169,7 +183,10 @@ func TestSameAsEnvoy(t *testing.T) {
 				for line := range strings.Lines(string(text)) {
 					method, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
 					path, body, _ := strings.Cut(rest, " ")
-					got[side] = append(got[side], sidebyside.Outcome{Case: strings.TrimSpace(line), Request: name, Values: sendRequest(t, client, method, path, body)})
+					got[side] = append(got[side], sidebyside.Outcome{
+						Case: strings.TrimSpace(line), Request: name,
+						Values: sendRequest(t, client, method, path, body),
+					})
 				}
 			})
 			lab.Compare(t, got, nil, "testdata/differences-"+name+".txt")
@@ -193,7 +210,10 @@ func sendRequest(t *testing.T, client *http.Client, method, path, body string) m
 	}
 	defer func() { _ = resp.Body.Close() }()
 	text, err := io.ReadAll(resp.Body)
-	o := map[string]string{"status": fmt.Sprint(resp.StatusCode), "type": resp.Header.Get("Content-Type"), "grpc": strings.TrimPrefix(resp.Header.Get("Grpc-Status"), "0"), "body": string(text)}
+	o := map[string]string{
+		"status": fmt.Sprint(resp.StatusCode), "type": resp.Header.Get("Content-Type"),
+		"grpc": strings.TrimPrefix(resp.Header.Get("Grpc-Status"), "0"), "body": string(text),
+	}
 	if err != nil {
 		o["error"] = "cut off"
 	}

@@ -51,13 +51,20 @@ func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
 
 // configure adds the cluster of the server of keys, a filter and a virtual host for each case, and a log.
 func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterCase) {
-	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("keys", jwksAddr, false), sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
+	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("keys", jwksAddr, false),
+		sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
 	hcm := sidebyside.ConnectionManager(r)
 	hcm["access_log"] = []any{object{"name": "log", "typed_config": object{
 		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": log,
-		"log_format": object{"text_format_source": object{"inline_string": "%REQ(X-REQUEST-ID)%\t%RESPONSE_CODE_DETAILS%\t%RESPONSE_FLAGS%\t%DYNAMIC_METADATA(envoy.filters.http.jwt_authn)%\n"}},
+		"log_format": object{
+			"text_format_source": object{
+				"inline_string": "%REQ(X-REQUEST-ID)%\t%RESPONSE_CODE_DETAILS%\t%RESPONSE_FLAGS%\t%DYNAMIC_METADATA(envoy.filters.http.jwt_authn)%\n",
+			},
+		},
 	}}}
-	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }) // any method passes
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
+		return f.(object)["name"] == "envoy.filters.http.rbac"
+	}) // any method passes
 	rc := hcm["route_config"].(object)
 	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
 	var added, hosts []any
@@ -77,21 +84,27 @@ func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterC
 			perRoute[filterName(i)] = routeConfig
 		}
 		route := func(name string, match object) object {
-			return object{"name": name, "match": match, "route": object{"cluster": pod}, "typed_per_filter_config": perRoute,
-				"request_headers_to_add": []any{object{"header": object{"key": "x-route", "value": name}}}}
+			return object{"name": name, "match": match, "route": object{"cluster": pod},
+				"typed_per_filter_config": perRoute,
+				"request_headers_to_add":  []any{object{"header": object{"key": "x-route", "value": name}}}}
 		}
-		admin := object{"filter": "envoy.filters.http.jwt_authn", "path": []any{object{"key": "payload"}, object{"key": "role"}},
+		admin := object{"filter": "envoy.filters.http.jwt_authn",
+			"path":  []any{object{"key": "payload"}, object{"key": "role"}},
 			"value": object{"string_match": object{"exact": "admin"}}}
 		hosts = append(hosts, object{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
-			route("forged", object{"prefix": "/", "headers": []any{object{"name": "x-sub", "string_match": object{"exact": "forged"}}}}),
-			route("admin", object{"prefix": "/", "dynamic_metadata": []any{admin}}), route("plain", object{"prefix": "/"})}})
+			route("forged", object{
+				"prefix": "/", "headers": []any{object{"name": "x-sub", "string_match": object{"exact": "forged"}}},
+			}),
+			route("admin", object{"prefix": "/", "dynamic_metadata": []any{admin}}),
+			route("plain", object{"prefix": "/"})}})
 	}
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, added...)
 	rc["virtual_hosts"] = hosts
 }
 
 // dull are headers that the proxies add whatever a token says; e2e/accesslog and e2e/tracing look at them.
-var ignoredHeaders = []string{"X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "Traceparent", "Tracestate", "X-Envoy-Attempt-Count", "User-Agent", "Date",
+var ignoredHeaders = []string{"X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "Traceparent",
+	"Tracestate", "X-Envoy-Attempt-Count", "User-Agent", "Date",
 	"X-B3-Traceid", "X-B3-Spanid", "X-B3-Sampled", "X-Envoy-Expected-Rq-Timeout-Ms"}
 
 func formatHeaders(h http.Header) string {
@@ -136,7 +149,9 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 	for name, value := range resp.Trailer {
 		resp.Header["Trailer-"+name] = value
 	}
-	return map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(body), "headers": formatHeaders(resp.Header)}, err
+	return map[string]string{
+		"status": fmt.Sprint(resp.StatusCode), "body": string(body), "headers": formatHeaders(resp.Header),
+	}, err
 }
 
 // logged adds what the log says of each request. Envoy writes it every ten seconds.
@@ -187,7 +202,9 @@ func TestSameAsEnvoy(t *testing.T) {
 		Serve: serveEcho,
 		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 			if servers[s.Name] == nil {
-				servers[s.Name] = &jwksServer{validJWKS: issuer.jwks(t, "RS256 ES256"), firstRequests: map[string]string{}}
+				servers[s.Name] = &jwksServer{
+					validJWKS: issuer.jwks(t, "RS256 ES256"), firstRequests: map[string]string{},
+				}
 			}
 			l := s.Listen()
 			go func() { _ = http.Serve(l, servers[s.Name]) }() //nolint:gosec // ends with the listener
@@ -196,7 +213,9 @@ func TestSameAsEnvoy(t *testing.T) {
 	})
 	got := map[*sidebyside.Side][]sidebyside.Outcome{}
 	lab.Each(func(s *sidebyside.Side) {
-		clients := []*http.Client{s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true)}
+		clients := []*http.Client{
+			s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true),
+		}
 		byID := map[string]sidebyside.Outcome{}
 		for i, c := range f.Cases {
 			for k, request := range c.Requests {
@@ -206,7 +225,9 @@ func TestSameAsEnvoy(t *testing.T) {
 					if err != nil {
 						t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
 					}
-					o := sidebyside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v%2+1, request), Values: values}
+					o := sidebyside.Outcome{
+						Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v%2+1, request), Values: values,
+					}
 					byID[id] = o
 					got[s] = append(got[s], o)
 				}
@@ -216,7 +237,9 @@ func TestSameAsEnvoy(t *testing.T) {
 		server := servers[s.Name]
 		server.mu.Lock()
 		defer server.mu.Unlock()
-		got[s] = append(got[s], sidebyside.Outcome{Case: "keys", Request: "what servers of keys are asked", Values: server.firstRequests})
+		got[s] = append(got[s], sidebyside.Outcome{
+			Case: "keys", Request: "what servers of keys are asked", Values: server.firstRequests,
+		})
 	})
 	lab.Compare(t, got, []string{"jwt_authn.allowed", "jwt_authn.denied", "jwt_authn.cors"}, "testdata/differences.txt")
 }

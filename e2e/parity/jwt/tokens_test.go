@@ -48,8 +48,10 @@ func newIssuer(t *testing.T) tokenIssuer {
 	}
 	_, ed, err := ed25519.GenerateKey(rand.Reader)
 	return tokenIssuer{
-		"RS256": key(rsa.GenerateKey(rand.Reader, 2048)), "PS384": key(rsa.GenerateKey(rand.Reader, 2048)), "EdDSA": key(ed, err),
-		"ES256": key(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), "ES512": key(ecdsa.GenerateKey(elliptic.P521(), rand.Reader)),
+		"RS256": key(rsa.GenerateKey(rand.Reader, 2048)), "PS384": key(rsa.GenerateKey(rand.Reader, 2048)),
+		"EdDSA": key(ed, err),
+		"ES256": key(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)),
+		"ES512": key(ecdsa.GenerateKey(elliptic.P521(), rand.Reader)),
 		"HS256": []byte(strings.Repeat("k", 32)),
 	}
 }

@@ -33,19 +33,32 @@ func caseHost(i int) string { return fmt.Sprintf("case-%d.example:8080", i) }
 
 // configure adds a Lua filter, and a virtual host with a script of its own for each case.
 func configureCases(r *testmesh.Resources, service string, cases []scriptCase) {
-	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false), sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
+	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
+		sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
 	hcm := sidebyside.ConnectionManager(r)
-	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }) // any method passes
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
+		return f.(object)["name"] == "envoy.filters.http.rbac"
+	}) // any method passes
 	rc := hcm["route_config"].(object)
 	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
 	const lua = "type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"
-	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "envoy.filters.http.lua", "typed_config": object{"@type": lua}}))
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{
+		"name": "envoy.filters.http.lua", "typed_config": object{"@type": lua},
+	}))
 	var hosts []any
 	for i, c := range cases {
-		hosts = append(hosts, object{"name": caseHost(i), "domains": []any{caseHost(i)}, "metadata": object{"filter_metadata": object{"envoy.filters.http.lua": object{"team": "blue"}}}, "routes": []any{object{
+		hosts = append(hosts, object{"name": caseHost(i), "domains": []any{caseHost(i)}, "metadata": object{
+			"filter_metadata": object{"envoy.filters.http.lua": object{"team": "blue"}},
+		}, "routes": []any{object{
 			"name": "plain", "match": object{"prefix": "/"}, "route": object{"cluster": pod},
-			"metadata":                object{"filter_metadata": object{"envoy.filters.http.lua": object{"plan": "gold"}}},
-			"typed_per_filter_config": object{"envoy.filters.http.lua": object{"@type": lua + "PerRoute", "source_code": object{"inline_string": c.Script}}},
+			"metadata": object{
+				"filter_metadata": object{"envoy.filters.http.lua": object{"plan": "gold"}},
+			},
+			"typed_per_filter_config": object{
+				"envoy.filters.http.lua": object{
+					"@type": lua + "PerRoute", "source_code": object{"inline_string": c.Script},
+				},
+			},
 		}}})
 	}
 	rc["virtual_hosts"] = hosts
@@ -82,7 +95,9 @@ func languageCases(t *testing.T) (cases []scriptCase) {
 	frame := read("language.lua")
 	for line := range strings.Lines(read("language.txt")) {
 		if expression, _, ok := strings.Cut(line, "  =>  "); ok {
-			cases = append(cases, scriptCase{Name: expression, Script: strings.Replace(frame, "EXPRESSION", expression, 1)})
+			cases = append(cases, scriptCase{
+				Name: expression, Script: strings.Replace(frame, "EXPRESSION", expression, 1),
+			})
 		}
 	}
 	return cases
@@ -102,7 +117,9 @@ func TestSameAsEnvoy(t *testing.T) {
 	})
 	got := map[*sidebyside.Side][]sidebyside.Outcome{}
 	lab.Each(func(s *sidebyside.Side) {
-		clients := []*http.Client{s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true)}
+		clients := []*http.Client{
+			s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true),
+		}
 		for _, c := range clients {
 			c.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 		}
@@ -112,7 +129,10 @@ func TestSameAsEnvoy(t *testing.T) {
 			}
 			for _, request := range c.Requests {
 				for v, client := range clients {
-					got[s] = append(got[s], sidebyside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: sidebyside.SendRequest(client, caseHost(i), request)})
+					got[s] = append(got[s], sidebyside.Outcome{
+						Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request),
+						Values: sidebyside.SendRequest(client, caseHost(i), request),
+					})
 				}
 			}
 		}

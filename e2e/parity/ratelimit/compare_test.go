@@ -57,7 +57,9 @@ type rateLimitServer struct {
 	received  map[string]string // by the request's id, which is the last descriptor's last entry
 }
 
-func (s *rateLimitServer) ShouldRateLimit(_ context.Context, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
+func (s *rateLimitServer) ShouldRateLimit(
+	_ context.Context, q *servicev3.RateLimitRequest,
+) (*servicev3.RateLimitResponse, error) {
 	d := q.GetDescriptors()
 	last := d[len(d)-1].GetEntries()
 	id := last[len(last)-1].GetValue()
@@ -85,7 +87,8 @@ func (s *rateLimitServer) receivedRequests() map[string]string {
 
 const (
 	localFilter, globalFilter = "envoy.filters.http.local_ratelimit", "envoy.filters.http.ratelimit"
-	localType, globalType     = "type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit", "type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit"
+	localType, globalType     = "type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit",
+		"type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit"
 	// idHeader tells the questions to the service apart; each case has a limit that ends with it.
 	idHeader = "x-id"
 )
@@ -97,8 +100,14 @@ func configureCases(r *testmesh.Resources, service string, cases []limitCase) {
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
 		any(object{"name": localFilter, "typed_config": object{"@type": localType, "stat_prefix": "local"}}),
-		any(object{"name": globalFilter, "typed_config": object{"@type": globalType, "domain": "ok", "timeout": "10s", "failure_mode_deny": true,
-			"rate_limit_service": object{"transport_api_version": "V3", "grpc_service": object{"envoy_grpc": object{"cluster_name": "limits", "authority": "limits"}}}}}))
+		any(object{"name": globalFilter,
+			"typed_config": object{"@type": globalType, "domain": "ok", "timeout": "10s", "failure_mode_deny": true,
+				"rate_limit_service": object{
+					"transport_api_version": "V3",
+					"grpc_service": object{
+						"envoy_grpc": object{"cluster_name": "limits", "authority": "limits"},
+					},
+				}}}))
 	rc := hcm["route_config"].(object)
 	first := rc["virtual_hosts"].([]any)[0].(object)
 	pod := first["routes"].([]any)[0].(object)["route"].(object)["cluster"]
@@ -106,7 +115,10 @@ func configureCases(r *testmesh.Resources, service string, cases []limitCase) {
 	for i, c := range cases {
 		action := object{"cluster": pod}
 		maps.Copy(action, c.Route)
-		route := object{"name": c.Name, "match": object{"prefix": "/"}, "route": action, "metadata": object{"filter_metadata": object{"plans": object{"plan": "gold"}}}}
+		route := object{
+			"name": c.Name, "match": object{"prefix": "/"}, "route": action,
+			"metadata": object{"filter_metadata": object{"plans": object{"plan": "gold"}}},
+		}
 		perRoute := object{}
 		if c.Local != nil {
 			perRoute[localFilter] = merge(object{"@type": localType, "stat_prefix": fmt.Sprintf("case-%d", i)}, c.Local)
@@ -117,7 +129,8 @@ func configureCases(r *testmesh.Resources, service string, cases []limitCase) {
 		if len(perRoute) > 0 {
 			route["typed_per_filter_config"] = perRoute
 		}
-		hosts = append(hosts, merge(object{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{route}}, c.Host))
+		hosts = append(hosts,
+			merge(object{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{route}}, c.Host))
 	}
 	rc["virtual_hosts"] = hosts
 }
@@ -141,13 +154,15 @@ func serveAddedHeaders(_ *sidebyside.Side, c *sidebyside.Conn) {
 }
 
 // looked are the headers of answers that are compared.
-var comparedHeaders = []string{"X-Ratelimit-Limit", "X-Ratelimit-Remaining", "X-Ratelimit-Reset", "X-Envoy-Ratelimited", "Retry-After", "Content-Type",
+var comparedHeaders = []string{"X-Ratelimit-Limit", "X-Ratelimit-Remaining", "X-Ratelimit-Reset", "X-Envoy-Ratelimited",
+	"Retry-After", "Content-Type",
 	"Grpc-Status", "Grpc-Message", "X-Added", "X-Service"}
 
 // outcome is what came of one request, by what it is.
 func sendRequest(client *http.Client, host, request, id string) (map[string]string, error) {
 	words := strings.Fields(request)
-	req, err := http.NewRequest(http.MethodGet, "http://"+host+words[len(words)-1], nil) //nolint:noctx // the client has a timeout
+	req, err := http.NewRequest(http.MethodGet, "http://"+host+words[len(words)-1],
+		nil) //nolint:noctx // the client has a timeout
 	if err != nil {
 		return nil, err
 	}

@@ -70,11 +70,17 @@ func (s *routingScenario) configure(r *testmesh.Resources) {
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "deny", "typed_config": object{
 		"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
-		"rules": object{"action": "DENY", "policies": object{"paths": object{"permissions": paths, "principals": []any{object{"any": true}}}}}}}))
+		"rules": object{
+			"action":   "DENY",
+			"policies": object{"paths": object{"permissions": paths, "principals": []any{object{"any": true}}}},
+		}}}))
 }
 
 // seen are the headers that are compared at the backend.
-var comparedHeaders = []string{"X-Route", "X-Client", "X-Forwarded-For", "X-Forwarded-Proto", "X-Envoy-External-Address", "X-Envoy-Original-Path", "X-Envoy-Internal"}
+var comparedHeaders = []string{
+	"X-Route", "X-Client", "X-Forwarded-For", "X-Forwarded-Proto", "X-Envoy-External-Address", "X-Envoy-Original-Path",
+	"X-Envoy-Internal",
+}
 
 // pod answers with what it got.
 func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
@@ -123,7 +129,9 @@ func TestSameAsEnvoy(t *testing.T) {
 			})
 			got := map[*sidebyside.Side][]sidebyside.Outcome{}
 			lab.Each(func(side *sidebyside.Side) {
-				clients := []*http.Client{side.Client().HTTP(sidebyside.Authority, false), side.Client().HTTP(sidebyside.Authority, true)}
+				clients := []*http.Client{
+					side.Client().HTTP(sidebyside.Authority, false), side.Client().HTTP(sidebyside.Authority, true),
+				}
 				for k, c := range s.Cases {
 					for _, request := range c.Requests {
 						for v, client := range clients {
@@ -131,7 +139,9 @@ func TestSameAsEnvoy(t *testing.T) {
 							if err != nil {
 								t.Fatalf("%s: %s: %s: %v", side.Name, c.Name, request, err)
 							}
-							got[side] = append(got[side], sidebyside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
+							got[side] = append(got[side], sidebyside.Outcome{
+								Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o,
+							})
 						}
 					}
 				}

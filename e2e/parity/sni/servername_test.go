@@ -39,7 +39,9 @@ func (h *recordingConn) Close() error                     { return nil }
 // hello is what Go's client says first, with a post-quantum key share.
 func clientHello(name string) string {
 	h := &recordingConn{}
-	_ = tls.Client(h, &tls.Config{ServerName: name, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}).Handshake() //nolint:gosec // it ends for want of an answer
+	_ = tls.Client(h, &tls.Config{
+		ServerName: name, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12,
+	}).Handshake() //nolint:gosec // it ends for want of an answer
 	return h.written.String()
 }
 
@@ -47,7 +49,8 @@ func clientHello(name string) string {
 func splitRecords(hello string, n int) string {
 	var out []byte
 	for part := range slices.Chunk([]byte(hello[5:]), n) {
-		out = append(binary.BigEndian.AppendUint16(append(out, 22, 3, 1), uint16(len(part))), part...) //nolint:gosec // short
+		out = append(binary.BigEndian.AppendUint16(append(out, 22, 3, 1), uint16(len(part))),
+			part...) //nolint:gosec // short
 	}
 	return string(out)
 }
@@ -64,17 +67,27 @@ var sniCases = []struct {
 	{"another name", clientHello("other.example"), "passes", "closed", false, "other.example"},
 	{"no name", clientHello(""), "passes", "closed", false, "-"},
 	{"records of 40 bytes", splitRecords(clientHello("app.example"), 40), "closed", "passes", false, "app.example"},
-	{"a dot at its end", strings.Replace(clientHello("app.examplex"), "app.examplex", "app.example.", 1), "passes", "closed", true, "app.example."},
-	{"a character that hosts do not have", strings.Replace(clientHello("app-example"), "app-example", "app\nexample", 1), "passes", "closed", false, "invalid:app_example"},
+	{
+		"a dot at its end", strings.Replace(clientHello("app.examplex"), "app.examplex", "app.example.", 1), "passes",
+		"closed", true, "app.example.",
+	},
+	{
+		"a character that hosts do not have", strings.Replace(clientHello("app-example"), "app-example", "app\nexample",
+			1), "passes", "closed", false, "invalid:app_example",
+	},
 	{"no TLS", "hello, who is there?\n", "passes", "closed", false, "-"},
-	{"an alert before it, and a record of another version", "\x15\x03\x01\x00\x02\x02\x28" + clientHello("app.example"), "passes", "closed", true, "-"},
+	{
+		"an alert before it, and a record of another version",
+		"\x15\x03\x01\x00\x02\x02\x28" + clientHello("app.example"), "passes", "closed", true, "-",
+	},
 	{"a record of version 4", "\x16\x04" + clientHello("app.example")[2:], "passes", "closed", true, "-"},
 }
 
 func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 	for _, action := range []string{"DENY", "ALLOW"} {
 		t.Run(action, func(t *testing.T) {
-			lab := sidebyside.Start(t, sidebyside.Options{Port: testmesh.TCP, Edit: func(s *sidebyside.Side, r *testmesh.Resources) { configureSNIPolicy(s, r, action) },
+			lab := sidebyside.Start(t, sidebyside.Options{Port: testmesh.TCP,
+				Edit: func(s *sidebyside.Side, r *testmesh.Resources) { configureSNIPolicy(s, r, action) },
 				Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) {
 					if _, err := c.ReadByte(); err == nil {
 						_, _ = io.WriteString(c, "heard") // the client sees it fail
@@ -107,7 +120,8 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 				var b []byte
 				for range 100 { // ours writes every second
 					var err error
-					if b, err = os.ReadFile(filepath.Join(s.Dir, "log")); err == nil && strings.Count(string(b), "\n") >= len(want) {
+					if b, err = os.ReadFile(filepath.Join(s.Dir, "log")); err == nil &&
+						strings.Count(string(b), "\n") >= len(want) {
 						break
 					}
 					time.Sleep(100 * time.Millisecond)
@@ -146,8 +160,10 @@ func configureSNIPolicy(s *sidebyside.Side, r *testmesh.Resources, action string
 	r.EachObject(func(o map[string]any) {
 		switch {
 		case o["name"] == "main_internal" && o["listener_filters"] != nil:
-			o["listener_filters"] = append(o["listener_filters"].([]any), object{"name": "envoy.filters.listener.tls_inspector", "typed_config": object{
-				"@type": "type.googleapis.com/envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector", "initial_read_buffer_size": 512}})
+			o["listener_filters"] = append(o["listener_filters"].([]any),
+				object{"name": "envoy.filters.listener.tls_inspector", "typed_config": object{
+					"@type":                    "type.googleapis.com/envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector",
+					"initial_read_buffer_size": 512}})
 		case o["@type"] == "type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC":
 			o["rules"] = object{"action": action, "policies": object{"ns[default]-policy[sni]-rule[0]": object{
 				"permissions": []any{object{"and_rules": object{"rules": []any{object{"or_rules": object{"rules": []any{
@@ -155,7 +171,8 @@ func configureSNIPolicy(s *sidebyside.Side, r *testmesh.Resources, action string
 				"principals": []any{object{"and_ids": object{"ids": []any{object{"any": true}}}}}}}}
 		case o["stat_prefix"] == "inbound-vip|8080|tcp|helloworld.default.svc.cluster.local":
 			o["access_log"] = []any{object{"name": "envoy.access_loggers.file", "typed_config": object{
-				"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": filepath.Join(s.Dir, "log"),
+				"@type":      "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
+				"path":       filepath.Join(s.Dir, "log"),
 				"log_format": object{"text_format_source": object{"inline_string": "%REQUESTED_SERVER_NAME%\n"}}}}}
 		}
 	})

@@ -67,7 +67,9 @@ func startCollectors(t *testing.T, s *sidebyside.Side, rec *recorder) map[string
 		recordOTLPSpans(m, rec, r.Host+r.URL.String())
 		w.Header().Set("Content-Type", "application/x-protobuf")
 	})
-	mux.HandleFunc("/authz/", func(_ http.ResponseWriter, r *http.Request) { rec.recordCheck(r.Header.Get(caseHeader), r.Header) })
+	mux.HandleFunc("/authz/", func(_ http.ResponseWriter, r *http.Request) {
+		rec.recordCheck(r.Header.Get(caseHeader), r.Header)
+	})
 	server := &http.Server{Handler: mux} //nolint:gosec // of this test, on loopback
 	go func() { _ = server.Serve(web) }()
 	g := grpc.NewServer()
@@ -86,7 +88,9 @@ type traceService struct {
 	recorder *recorder
 }
 
-func (s *traceService) Export(_ context.Context, m *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
+func (s *traceService) Export(
+	_ context.Context, m *coltracepb.ExportTraceServiceRequest,
+) (*coltracepb.ExportTraceServiceResponse, error) {
 	recordOTLPSpans(m, s.recorder, "gRPC")
 	return &coltracepb.ExportTraceServiceResponse{}, nil
 }
@@ -115,7 +119,8 @@ type zipkinSpan struct {
 
 func (z *zipkinSpan) toSpan() *span {
 	f := map[string]string{
-		"name": z.Name, "kind": z.Kind, "service": z.LocalEndpoint.ServiceName, "address": z.LocalEndpoint.IPv4, "shared": fmt.Sprint(z.Shared),
+		"name": z.Name, "kind": z.Kind, "service": z.LocalEndpoint.ServiceName, "address": z.LocalEndpoint.IPv4,
+		"shared":    fmt.Sprint(z.Shared),
 		"has times": fmt.Sprint(z.Timestamp > 0 && z.Duration > 0),
 	}
 	for _, a := range z.Annotations {
@@ -143,11 +148,14 @@ func recordOTLPSpans(m *coltracepb.ExportTraceServiceRequest, rec *recorder, des
 }
 
 func spanFromOTLP(s *tracepb.Span) *span {
-	n := &span{traceID: hex.EncodeToString(s.GetTraceId()), id: hex.EncodeToString(s.GetSpanId()), parentID: hex.EncodeToString(s.GetParentSpanId()),
-		tags: map[string]string{}}
+	n := &span{traceID: hex.EncodeToString(s.GetTraceId()), id: hex.EncodeToString(s.GetSpanId()),
+		parentID: hex.EncodeToString(s.GetParentSpanId()),
+		tags:     map[string]string{}}
 	n.properties = map[string]string{
-		"name": s.GetName(), "kind": strings.TrimPrefix(s.GetKind().String(), "SPAN_KIND_"), "tracestate": s.GetTraceState(),
-		"status":    strings.TrimPrefix(s.GetStatus().GetCode().String(), "STATUS_CODE_") + " " + s.GetStatus().GetMessage(),
+		"name": s.GetName(), "kind": strings.TrimPrefix(s.GetKind().String(), "SPAN_KIND_"),
+		"tracestate": s.GetTraceState(),
+		"status": strings.TrimPrefix(s.GetStatus().GetCode().String(), "STATUS_CODE_") + " " +
+			s.GetStatus().GetMessage(),
 		"has times": fmt.Sprint(s.GetStartTimeUnixNano() > 0 && s.GetEndTimeUnixNano() > s.GetStartTimeUnixNano()),
 	}
 	for _, e := range s.GetEvents() {

@@ -21,7 +21,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-var printDifferences = flag.Bool("differences", false, "print every difference, in the form of testdata/differences.txt, rather than fail")
+var printDifferences = flag.Bool("differences", false,
+	"print every difference, in the form of testdata/differences.txt, rather than fail")
 
 // request is one of testdata/requests.txt.
 type requestCase struct {
@@ -87,7 +88,8 @@ func TestTracesMatchEnvoy(t *testing.T) {
 }
 
 // differences are those that are not known: the request, what differs, Envoy's value and ours.
-func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.Side]*recorder, responses map[*sidebyside.Side]map[string]http.Header, configs []tracingConfig, requests []requestCase,
+func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.Side]*recorder,
+	responses map[*sidebyside.Side]map[string]http.Header, configs []tracingConfig, requests []requestCase,
 	known *sidebyside.Differences,
 ) (found [][4]string) {
 	for _, c := range configs {
@@ -125,7 +127,9 @@ func isSampledRandomly(c tracingConfig, r requestCase) bool {
 }
 
 // send sends all requests to a side, those of a config on one connection.
-func sendAllRequests(t *testing.T, s *sidebyside.Side, configs []tracingConfig, requests []requestCase, responses map[string]http.Header) {
+func sendAllRequests(
+	t *testing.T, s *sidebyside.Side, configs []tracingConfig, requests []requestCase, responses map[string]http.Header,
+) {
 	c := s.Client()
 	for i, cfg := range configs {
 		client := c.HTTP(serviceAuthority(i), cfg.http2)
@@ -166,7 +170,9 @@ func sendAllRequests(t *testing.T, s *sidebyside.Side, configs []tracingConfig, 
 }
 
 // view is all that a request has led to, a value by name: the headers that the backend got, those that the client got, the spans.
-func observedValues(s *sidebyside.Side, all *recorder, name string, r *requestCase, response http.Header) map[string]string {
+func observedValues(
+	s *sidebyside.Side, all *recorder, name string, r *requestCase, response http.Header,
+) map[string]string {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	out := map[string]string{"to the backend, times": fmt.Sprint(all.requestCounts[name])}
@@ -186,7 +192,9 @@ func observedValues(s *sidebyside.Side, all *recorder, name string, r *requestCa
 	}
 	spans := all.spans[name]
 	out["spans"] = fmt.Sprint(len(spans))
-	slices.SortStableFunc(spans, func(a, b *span) int { return -cmp.Compare(a.properties["kind"], b.properties["kind"]) }) // SERVER before CLIENT
+	slices.SortStableFunc(spans, func(a, b *span) int {
+		return -cmp.Compare(a.properties["kind"], b.properties["kind"])
+	}) // SERVER before CLIENT
 	for i, n := range spans {
 		at := "span "
 		if i > 0 {

@@ -59,7 +59,9 @@ func readConfigs(t *testing.T) []tracingConfig {
 	testutil.NoError(t, json.Unmarshal(text, &all))
 	var list []tracingConfig
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		list = append(list, tracingConfig{name, all[name].Tracing, all[name].RequestID, all[name].Filters, all[name].HCM, all[name].HTTP2})
+		list = append(list, tracingConfig{
+			name, all[name].Tracing, all[name].RequestID, all[name].Filters, all[name].HCM, all[name].HTTP2,
+		})
 	}
 	return list
 }
@@ -127,16 +129,21 @@ func addServices(r *testmesh.Resources, list []tracingConfig, collectors map[str
 	for _, c := range r.Clusters { // values of every type, for tags
 		metadata, _ := c["metadata"].(object)
 		if all, ok := metadata["filter_metadata"].(object); ok {
-			all["test"] = object{"whole": 1234567, "number": 0.1, "large": 1e21, "small": 1.5e-7, "yes": true, "empty": "", "null": nil,
+			all["test"] = object{"whole": 1234567, "number": 0.1, "large": 1e21, "small": 1.5e-7, "yes": true,
+				"empty": "", "null": nil,
 				"list": []any{"a", 1, true, nil, "<&>"}, "object": object{"a": object{"c": 2.5}}}
 		}
 	}
 	for name, addr := range collectors {
 		tcp := addr.(*net.TCPAddr)
 		cluster := object{
-			"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC", "connect_timeout": "5s",
-			"load_assignment": object{"cluster_name": name, "endpoints": []any{object{"lb_endpoints": []any{object{"endpoint": object{
-				"address": object{"socket_address": object{"address": tcp.IP.String(), "port_value": tcp.Port}}}}}}}},
+			"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC",
+			"connect_timeout": "5s",
+			"load_assignment": object{"cluster_name": name,
+				"endpoints": []any{object{"lb_endpoints": []any{object{"endpoint": object{
+					"address": object{
+						"socket_address": object{"address": tcp.IP.String(), "port_value": tcp.Port},
+					}}}}}}},
 		}
 		if name == otlpGRPCCluster {
 			withHTTP2(cluster)
@@ -223,12 +230,16 @@ func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebys
 		mu.Lock()
 		defer mu.Unlock()
 		if all[s] == nil {
-			all[s] = &recorder{requests: map[string]http.Header{}, checkHeaders: map[string]http.Header{}, requestCounts: map[string]int{}, spans: map[string][]*span{}}
+			all[s] = &recorder{
+				requests: map[string]http.Header{}, checkHeaders: map[string]http.Header{},
+				requestCounts: map[string]int{}, spans: map[string][]*span{},
+			}
 		}
 		return all[s]
 	}
 	// For the resource detector: values that are percent-encoded, empty, or no pairs; and over what the configuration says.
-	t.Setenv("OTEL_RESOURCE_ATTRIBUTES", "team=blue, tier = gold ,code=a%20b,double=a=b,nothing=,=value,word,service.name=mine")
+	t.Setenv("OTEL_RESOURCE_ATTRIBUTES",
+		"team=blue, tier = gold ,code=a%20b,double=a=b,nothing=,=value,word,service.name=mine")
 	lab := sidebyside.Start(t, sidebyside.Options{
 		Runtime: object{"tracing.zipkin.flush_interval_ms": 200, "tracing.zipkin.min_flush_spans": 20,
 			"tracing.opentelemetry.flush_interval_ms": 200, "tracing.opentelemetry.min_flush_spans": 20},

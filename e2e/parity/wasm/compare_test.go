@@ -37,15 +37,20 @@ func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, modul
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false), sidebyside.StaticCluster("health", health, true))
+	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
+		sidebyside.StaticCluster("health", health, true))
 	hcm := sidebyside.ConnectionManager(r)
-	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }) // any method passes
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
+		return f.(object)["name"] == "envoy.filters.http.rbac"
+	}) // any method passes
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "plugin", "typed_config": object{
 		"@type": "type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm",
 		"config": object{
 			"name": "plugin", "failure_policy": "FAIL_RELOAD",
 			"configuration": object{"@type": "type.googleapis.com/google.protobuf.StringValue", "value": "hello"},
-			"vm_config":     object{"runtime": "envoy.wasm.runtime.v8", "code": object{"local": object{"filename": module}}},
+			"vm_config": object{
+				"runtime": "envoy.wasm.runtime.v8", "code": object{"local": object{"filename": module}},
+			},
 		},
 	}}))
 }
@@ -68,7 +73,8 @@ func buildGoPlugin(t *testing.T) string {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "plugin.wasm")
 	c := exec.Command("go", "build", "-buildmode=c-shared", "-o", out, ".")
-	c.Dir, c.Env = "testdata/go", append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
+	c.Dir, c.Env = "testdata/go",
+		append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
 	if text, err := c.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, text)
 	}
@@ -88,7 +94,9 @@ func TestSameAsEnvoy(t *testing.T) {
 				Serve: sidebyside.Echo,
 				Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 					l := s.Listen()
-					go func() { _ = http.Serve(l, http.HandlerFunc(serveCallout)) }() //nolint:gosec // ends with the listener
+					go func() {
+						_ = http.Serve(l, http.HandlerFunc(serveCallout))
+					}() //nolint:gosec // ends with the listener
 					h := s.Listen()
 					grpcServer, state := grpc.NewServer(), health.NewServer()
 					state.SetServingStatus("up", healthv1.HealthCheckResponse_SERVING)
@@ -102,7 +110,10 @@ func TestSameAsEnvoy(t *testing.T) {
 				for v, http2 := range []bool{false, true} {
 					client := s.Client().HTTP(sidebyside.Authority, http2)
 					for _, r := range requests[language] {
-						got[s] = append(got[s], sidebyside.Outcome{Case: strings.Fields(r)[0], Request: fmt.Sprintf("HTTP/%d %s", v+1, r), Values: sidebyside.SendRequest(client, sidebyside.Authority, r)})
+						got[s] = append(got[s], sidebyside.Outcome{
+							Case: strings.Fields(r)[0], Request: fmt.Sprintf("HTTP/%d %s", v+1, r),
+							Values: sidebyside.SendRequest(client, sidebyside.Authority, r),
+						})
 					}
 				}
 			})

@@ -28,7 +28,9 @@ func (l *logFlags) register(c *cobra.Command) {
 }
 
 // read reads all logs, and hands on their entries.
-func (l *logFlags) readLogs(c *cobra.Command, files []string, handle func(*traffic.Entry) error) (*traffic.Stats, error) {
+func (l *logFlags) readLogs(
+	c *cobra.Command, files []string, handle func(*traffic.Entry) error,
+) (*traffic.Stats, error) {
 	r, err := traffic.NewReader(traffic.Options{Format: l.format, Fields: l.fields})
 	if err != nil {
 		return nil, err
@@ -44,7 +46,9 @@ func (l *logFlags) readLogs(c *cobra.Command, files []string, handle func(*traff
 	return &r.Stats, nil
 }
 
-func (l *logFlags) readLogFile(c *cobra.Command, r *traffic.Reader, file string, handle func(*traffic.Entry) error) error {
+func (l *logFlags) readLogFile(
+	c *cobra.Command, r *traffic.Reader, file string, handle func(*traffic.Entry) error,
+) error {
 	name, log := "standard input", c.InOrStdin()
 	if file != "-" {
 		f, err := os.Open(file)

@@ -191,9 +191,11 @@ func writeClosestRule(w io.Writer, indent string, n *ruleResult) {
 func writeSecondaryDecisions(w io.Writer, r *checkResult) {
 	if c := r.CustomPolicy; c != nil {
 		if r.Decision == "ALLOW" {
-			fmt.Fprintf(w, "  extension provider %q makes the final decision: CUSTOM policy %s matches\n", c.Provider, c.shortString())
+			fmt.Fprintf(w, "  extension provider %q makes the final decision: CUSTOM policy %s matches\n", c.Provider,
+				c.shortString())
 		} else {
-			fmt.Fprintf(w, "  extension provider %q is called first: CUSTOM policy %s matches\n", c.Provider, c.shortString())
+			fmt.Fprintf(w, "  extension provider %q is called first: CUSTOM policy %s matches\n", c.Provider,
+				c.shortString())
 		}
 	}
 	if r.AuditPolicy != nil {

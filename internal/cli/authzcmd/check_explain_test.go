@@ -29,14 +29,18 @@ func TestCheckAndExplainAgree(t *testing.T) {
 		args := checkFlags(file, q)
 		check, checked := runForResult(t, append([]string{"authz", "check", "-o", "json"}, args...))
 		explain, explained := runForResult(t, append([]string{"authz", "explain", "-o", "json"}, args...))
-		if checked != explained || check.Decision != explain.Decision || check.Reason != explain.Reason || fmt.Sprint(check.Policy) != fmt.Sprint(explain.Policy) {
-			t.Fatalf("seed %d: check says %d, %s: %s; explain %d, %s: %s\nwaypoint authz check %q\n%s", seed, checked, check.Decision, check.Reason, explained, explain.Decision, explain.Reason, args, text)
+		if checked != explained || check.Decision != explain.Decision || check.Reason != explain.Reason ||
+			fmt.Sprint(check.Policy) != fmt.Sprint(explain.Policy) {
+			t.Fatalf("seed %d: check says %d, %s: %s; explain %d, %s: %s\nwaypoint authz check %q\n%s", seed, checked,
+				check.Decision, check.Reason, explained, explain.Decision, explain.Reason, args, text)
 		}
-		if want, ok := map[string]int{"ALLOW": 0, "DENY": 1, "DEPENDS": 2, "": 2}[check.Decision]; !ok || checked != want {
+		if want, ok := map[string]int{"ALLOW": 0, "DENY": 1, "DEPENDS": 2, "": 2}[check.Decision]; !ok ||
+			checked != want {
 			t.Fatalf("seed %d: %q with exit code %d\n%s", seed, check.Decision, checked, text)
 		}
 		if got := decisionFromProxies(explain); got != "" && got != explain.Decision {
-			t.Fatalf("seed %d: the proxies say %s, and the verdict is %s\nwaypoint authz explain %q\n%s", seed, got, explain.Decision, args, text)
+			t.Fatalf("seed %d: the proxies say %s, and the verdict is %s\nwaypoint authz explain %q\n%s", seed, got,
+				explain.Decision, args, text)
 		}
 		decisions[check.Decision]++
 	}

@@ -42,7 +42,10 @@ waypoint, ztunnel, sidecar or gateway.`,
 	}{
 		{"Evaluate a request", []*cobra.Command{checkCommand(), explainCommand()}},
 		{"Review policies", []*cobra.Command{testCommand(), lintCommand(), diffCommand()}},
-		{"Work with observed traffic", []*cobra.Command{observeCommand(), suggestCommand(), replayCommand(), readyCommand()}},
+		{
+			"Work with observed traffic",
+			[]*cobra.Command{observeCommand(), suggestCommand(), replayCommand(), readyCommand()},
+		},
 		{"Migrate", []*cobra.Command{migrateCommand()}},
 		{"Work with Envoy configuration", []*cobra.Command{convertCommand()}},
 	} {

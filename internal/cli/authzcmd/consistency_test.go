@@ -76,7 +76,8 @@ func (m *consistencyCase) writeInput(name, text string) string {
 }
 
 func (m *consistencyCase) reportMismatch(format string, args ...any) {
-	m.t.Errorf("seed %d: check says %s, %s\nwaypoint authz check %s --for %s\n%s", m.seed, m.want, fmt.Sprintf(format, args...), m.request.ShellArgs(), m.request.For, m.text)
+	m.t.Errorf("seed %d: check says %s, %s\nwaypoint authz check %s --for %s\n%s", m.seed, m.want,
+		fmt.Sprintf(format, args...), m.request.ShellArgs(), m.request.For, m.text)
 }
 
 func (m *consistencyCase) verifyLibrary() {
@@ -84,11 +85,14 @@ func (m *consistencyCase) verifyLibrary() {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	if s := set.Service(istio.Object{Kind: "Service", Namespace: "shop", Name: strings.TrimPrefix(m.request.For, "Service/shop/")}); s != nil {
-		m.portIsKnown = m.request.Port == 0 && len(s.Ports) == 1 || slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == m.request.Port })
+	if s := set.Service(istio.Object{Kind: "Service", Namespace: "shop",
+		Name: strings.TrimPrefix(m.request.For, "Service/shop/")}); s != nil {
+		m.portIsKnown = m.request.Port == 0 && len(s.Ports) == 1 ||
+			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == m.request.Port })
 	}
 	judge := proxypath.Evaluator{Set: set, PathOptions: pathnorm.Base}
-	answer, err := judge.Evaluate(proxypath.Options{TargetOptions: manifest.TargetOptions{For: m.request.For}}, &m.request.Query)
+	answer, err := judge.Evaluate(proxypath.Options{TargetOptions: manifest.TargetOptions{For: m.request.For}},
+		&m.request.Query)
 	if err != nil {
 		m.reportMismatch("the library %v", err)
 		return
@@ -101,7 +105,8 @@ func (m *consistencyCase) verifyLibrary() {
 // program guards a Go program in the place of the Service's pods by the same policies, where these have sidecars and no waypoint before them.
 func (m *consistencyCase) verifyPolicyFile(check *checkResult) bool {
 	name, ok := strings.CutPrefix(m.request.For, "Service/shop/")
-	if !ok || check.DecidedBy == nil || check.DecidedBy.Kind != "sidecar" || check.DecidedBy.Client != m.request.Identity() || len(check.Possibilities) > 0 || m.request.Claims != nil ||
+	if !ok || check.DecidedBy == nil || check.DecidedBy.Kind != "sidecar" ||
+		check.DecidedBy.Client != m.request.Identity() || len(check.Possibilities) > 0 || m.request.Claims != nil ||
 		strings.Contains(m.text, "VirtualService") {
 		return false
 	}
@@ -118,7 +123,9 @@ func (m *consistencyCase) verifyPolicyFile(check *checkResult) bool {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	options := policyfile.Options{For: m.request.For, Labels: map[string]string{"app": name}, Log: slog.New(slog.DiscardHandler)}
+	options := policyfile.Options{
+		For: m.request.For, Labels: map[string]string{"app": name}, Log: slog.New(slog.DiscardHandler),
+	}
 	for _, w := range set.Workloads("shop") {
 		if w.Labels["app"] == name {
 			options.Labels = w.Labels
@@ -180,7 +187,11 @@ func (m *consistencyCase) verifyReplay() bool {
 	if m.request.Port != 0 {
 		port = strconv.Itoa(int(m.request.Port))
 	}
-	line := map[string]any{"method": m.request.Method, "path": m.request.Path, "response_code": 200, "upstream_cluster": "inbound-vip|" + port + "|http|" + name + ".shop.svc.cluster.local", "downstream_peer_uri_san": m.request.Identity(), "authority": ""}
+	line := map[string]any{
+		"method": m.request.Method, "path": m.request.Path, "response_code": 200,
+		"upstream_cluster":        "inbound-vip|" + port + "|http|" + name + ".shop.svc.cluster.local",
+		"downstream_peer_uri_san": m.request.Identity(), "authority": "",
+	}
 	if m.request.SourceIP.IsValid() {
 		line["downstream_remote_address"] = m.request.SourceIP.String() + ":4000"
 	}
@@ -195,8 +206,10 @@ func (m *consistencyCase) verifyReplay() bool {
 		return true
 	}
 	switch {
-	case got.Allowed == 1 && m.want != "ALLOW", got.Denied == 1 && m.want != "DENY", got.Allowed+got.Denied+got.Unknown != 1,
-		got.Unknown == 1 && m.want != "DEPENDS" && m.request.Port != 0 && !strings.Contains(m.text, "requestPrincipals") && !strings.Contains(m.text, "ipBlocks"):
+	case got.Allowed == 1 && m.want != "ALLOW", got.Denied == 1 && m.want != "DENY",
+		got.Allowed+got.Denied+got.Unknown != 1,
+		got.Unknown == 1 && m.want != "DEPENDS" && m.request.Port != 0 &&
+			!strings.Contains(m.text, "requestPrincipals") && !strings.Contains(m.text, "ipBlocks"):
 		m.reportMismatch("and replay %s", out)
 	}
 	return true
@@ -231,14 +244,17 @@ func (m *consistencyCase) verifyDiff() bool {
 		for _, c := range d.Changes {
 			changes++
 			for file, want := range map[string]string{before: c.Before.Verdict, m.file: c.After.Verdict} {
-				r, _ := runForResult(m.t, append([]string{"authz", "check", "-o", "json", "-f", file, "--for", m.request.For}, c.Flags...))
-				if decision := map[string]string{"ALLOW": "ALLOWED", "DENY": "DENIED", "DEPENDS": "DEPENDS"}[r.Decision]; decision != want {
+				r, _ := runForResult(m.t,
+					append([]string{"authz", "check", "-o", "json", "-f", file, "--for", m.request.For}, c.Flags...))
+				if decision := map[string]string{"ALLOW": "ALLOWED", "DENY": "DENIED",
+					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want {
 					m.reportMismatch("and of %v diff says %s where check says %s", c.Flags, want, decision)
 				}
 			}
 		}
 	}
-	if changes == 0 && m.portIsKnown && m.want != previous.Decision && !strings.Contains(m.request.Source, "ingressgateway") { // of which the input has nothing
+	if changes == 0 && m.portIsKnown && m.want != previous.Decision &&
+		!strings.Contains(m.request.Source, "ingressgateway") { // of which the input has nothing
 
 		m.reportMismatch("before the last policy %s, and diff finds no change: %s", previous.Decision, out)
 	}

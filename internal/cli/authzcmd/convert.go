@@ -137,7 +137,8 @@ func (v *convertRun) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]
 		if err != nil {
 			return nil, err
 		}
-		if plan.Destination.Kind != "Workload" && (v.For != "" || slices.Contains(set.CandidateTargets(), plan.Destination)) {
+		if plan.Destination.Kind != "Workload" &&
+			(v.For != "" || slices.Contains(set.CandidateTargets(), plan.Destination)) {
 			one := targetFlags{TargetOptions: c}
 			target, err := one.resolveTarget(cmd, set)
 			if err != nil {
@@ -160,7 +161,9 @@ func (v *convertRun) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]
 					return nil, err
 				}
 				filters.Name = podTargetName(p.Target.Workload)
-				if len(filters.Filters) > 0 && !slices.ContainsFunc(out, func(o convertedChain) bool { return o.Name == filters.Name && o.Protocol == filters.Protocol }) {
+				if len(filters.Filters) > 0 && !slices.ContainsFunc(out, func(o convertedChain) bool {
+					return o.Name == filters.Name && o.Protocol == filters.Protocol
+				}) {
 					out = append(out, *filters)
 				}
 			}

@@ -95,10 +95,14 @@ func rbacFilters(c *manifest.Chain) []decompile.Filter {
 	for _, f := range c.Filters {
 		switch {
 		case f.HTTP != nil:
-			out = append(out, decompile.Filter{Rules: f.HTTP.GetRules(), Shadow: f.HTTP.GetShadowRules(), Custom: f.HTTP.GetShadowRulesStatPrefix() == customStatPrefix})
+			out = append(out, decompile.Filter{
+				Rules: f.HTTP.GetRules(), Shadow: f.HTTP.GetShadowRules(),
+				Custom: f.HTTP.GetShadowRulesStatPrefix() == customStatPrefix,
+			})
 		case f.Network != nil:
 			out = append(out, decompile.Filter{
-				Rules: f.Network.GetRules(), Shadow: f.Network.GetShadowRules(), Custom: f.Network.GetShadowRulesStatPrefix() == customStatPrefix, TCP: true,
+				Rules: f.Network.GetRules(), Shadow: f.Network.GetShadowRules(),
+				Custom: f.Network.GetShadowRulesStatPrefix() == customStatPrefix, TCP: true,
 			})
 		}
 	}
@@ -117,7 +121,8 @@ func writeChainComments(w io.Writer, chains []*manifest.Chain) {
 			switch {
 			case f.HTTP != nil && f.HTTP.GetRules() != nil && len(f.HTTP.GetRules().GetPolicies()) == 0,
 				f.Network != nil && f.Network.GetRules() != nil && len(f.Network.GetRules().GetPolicies()) == 0:
-				if rules := append(rbacFilters(c), decompile.Filter{}); rules[0].Rules.GetAction() == rbacv3.RBAC_ALLOW {
+				if rules := append(rbacFilters(c),
+					decompile.Filter{}); rules[0].Rules.GetAction() == rbacv3.RBAC_ALLOW {
 					fmt.Fprintln(w, "#     denies all connections: an ALLOW policy applies, but none of its rules "+
 						"can match TCP")
 				}
@@ -138,14 +143,16 @@ func (r *recoveredPolicy) writeYAML(w io.Writer) error {
 	}
 	fmt.Fprintf(w, "# From %s\n", strings.Join(names, "\n#  and "))
 	if len(r.conflictingChains) > 0 {
-		fmt.Fprintf(w, "# The rules in these filter chains differ from those printed here, possibly because the policy "+
-			"changed between xDS pushes: %s\n", strings.Join(r.conflictingChains, ", "))
+		fmt.Fprintf(w,
+			"# The rules in these filter chains differ from those printed here, possibly because the policy "+
+				"changed between xDS pushes: %s\n", strings.Join(r.conflictingChains, ", "))
 	}
 	if r.Problem != "" {
 		return r.writeComment(w)
 	}
 	if r.TCP {
-		fmt.Fprintln(w, "# This policy was rebuilt from TCP filters, so any HTTP conditions of the original are missing.")
+		fmt.Fprintln(w,
+			"# This policy was rebuilt from TCP filters, so any HTTP conditions of the original are missing.")
 	}
 	object, err := r.toManifest()
 	if err != nil {
@@ -161,7 +168,8 @@ func (r *recoveredPolicy) writeYAML(w io.Writer) error {
 
 func (r *recoveredPolicy) writeComment(w io.Writer) error {
 	name := strings.TrimPrefix(r.Namespace+"/"+r.Name, "/")
-	fmt.Fprintf(w, "# %s (%s) cannot be converted to an AuthorizationPolicy: %s. Its RBAC rules:\n", name, r.Spec.GetAction(), r.Problem)
+	fmt.Fprintf(w, "# %s (%s) cannot be converted to an AuthorizationPolicy: %s. Its RBAC rules:\n", name,
+		r.Spec.GetAction(), r.Problem)
 	rules := map[string]json.RawMessage{}
 	for name, p := range r.RBAC {
 		raw, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(p)
@@ -197,7 +205,8 @@ func (r *recoveredPolicy) toManifest() (map[string]any, error) {
 		metadata["annotations"] = r.Annotations
 	}
 	return map[string]any{
-		"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy", "metadata": metadata, "spec": json.RawMessage(raw),
+		"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy", "metadata": metadata,
+		"spec": json.RawMessage(raw),
 	}, nil
 }
 
@@ -235,7 +244,9 @@ func (r *recoveredPolicy) targetRefs() []*typev1beta1.PolicyTargetReference {
 	for _, c := range r.chains {
 		o := chainTarget(c)
 		if o.Namespace != r.Namespace || o.Kind == "Gateway" {
-			class := &typev1beta1.PolicyTargetReference{Group: "gateway.networking.k8s.io", Kind: "GatewayClass", Name: "istio-waypoint"}
+			class := &typev1beta1.PolicyTargetReference{
+				Group: "gateway.networking.k8s.io", Kind: "GatewayClass", Name: "istio-waypoint",
+			}
 			if r.Namespace != "istio-system" {
 				class.Kind, class.Name = "Gateway", "waypoint"
 			}

@@ -90,11 +90,14 @@ spec:
 		t.Fatal(err)
 	}
 	filters := mustRunAuthz(t, nil, "convert", "-f", file)
-	if recoveredYAML := string(mustRunAuthz(t, filters, "convert", "-f", "-")); !strings.Contains(recoveredYAML, "selector:\n    matchLabels:\n      app: cart\n") || strings.Contains(recoveredYAML, "targetRefs") {
+	if recoveredYAML := string(mustRunAuthz(t, filters, "convert", "-f", "-")); !strings.Contains(recoveredYAML,
+		"selector:\n    matchLabels:\n      app: cart\n") || strings.Contains(recoveredYAML, "targetRefs") {
 		t.Errorf("%s", recoveredYAML)
 	}
-	dump := `[{"name": "virtualInbound", "filter_chains": ` + strings.ReplaceAll(string(filters), "Pod/shop/app=cart", "0.0.0.0_80") + `}]`
-	if recoveredYAML := string(mustRunAuthz(t, []byte(dump), "convert", "-f", "-")); !strings.Contains(recoveredYAML, "<label of the pods>") {
+	dump := `[{"name": "virtualInbound", "filter_chains": ` +
+		strings.ReplaceAll(string(filters), "Pod/shop/app=cart", "0.0.0.0_80") + `}]`
+	if recoveredYAML := string(mustRunAuthz(t, []byte(dump), "convert", "-f", "-")); !strings.Contains(recoveredYAML,
+		"<label of the pods>") {
 		t.Errorf("%s", recoveredYAML)
 	}
 }

@@ -142,7 +142,8 @@ func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest
 				continue
 			}
 			other := filepath.Join(r.inputNames[1-i], relativeDir)
-			if _, err := os.Stat(other); err != nil || slices.ContainsFunc(sides[1-i], func(o manifest.Variant) bool { return o.Dir == other }) {
+			if _, err := os.Stat(other); err != nil ||
+				slices.ContainsFunc(sides[1-i], func(o manifest.Variant) bool { return o.Dir == other }) {
 				continue
 			}
 			one := inputFlags{files: []string{other}, namespace: r.namespace, cache: r.cache, quiet: true}
@@ -177,7 +178,9 @@ func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.Variant) 
 	for i, side := range sides {
 		other := sides[1-i]
 		for _, v := range side {
-			at := slices.IndexFunc(other, func(o manifest.Variant) bool { return relativeDir(1-i, o) == relativeDir(i, v) })
+			at := slices.IndexFunc(other, func(o manifest.Variant) bool {
+				return relativeDir(1-i, o) == relativeDir(i, v)
+			})
 			if at >= 0 && i == 1 || at < 0 && len(other) > 1 {
 				if at < 0 && len(side) > 1 {
 					fmt.Fprintf(cmd.ErrOrStderr(), "note: overlay or environment %s exists in only one of the two "+
@@ -212,14 +215,17 @@ func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error
 		if err != nil {
 			return err
 		}
-		if i := slices.IndexFunc(all, func(o *variantReport) bool { return o.changeKey == one.changeKey && o.exitCode == one.exitCode }); i >= 0 {
+		if i := slices.IndexFunc(all, func(o *variantReport) bool {
+			return o.changeKey == one.changeKey && o.exitCode == one.exitCode
+		}); i >= 0 {
 			one = all[i]
 		} else {
 			all = append(all, one)
 		}
 		one.dirs = append(one.dirs, cmp.Or(pair.dir, "the base files"))
 	}
-	if some := slices.DeleteFunc(slices.Clone(all), func(o *variantReport) bool { return o.exitCode == exitOK }); len(some) > 0 {
+	if some := slices.DeleteFunc(slices.Clone(all),
+		func(o *variantReport) bool { return o.exitCode == exitOK }); len(some) > 0 {
 		all = some
 	}
 	if len(all) > 1 && r.output == "json" {
@@ -228,7 +234,9 @@ func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error
 	}
 	for _, one := range all {
 		if r.output != "json" && len(pairs) > 1 {
-			fmt.Fprintf(cmd.OutOrStdout(), map[string]string{"text": "with %s:\n", "markdown": "# With %s\n\n"}[r.output], strings.Join(one.dirs, ", "))
+			fmt.Fprintf(cmd.OutOrStdout(), map[string]string{
+				"text": "with %s:\n", "markdown": "# With %s\n\n",
+			}[r.output], strings.Join(one.dirs, ", "))
 		}
 		fmt.Fprint(cmd.OutOrStdout(), one.text)
 	}
@@ -314,7 +322,8 @@ func (r *diffRun) skippedChanges(found []*targetDiff) skippedInput {
 			switch {
 			case other[k.Digest] < 0:
 				k.Changed, k.AffectsResult = true, k.AffectsResult || k.Impact == manifest.ImpactTopology
-			case i == 1 && slices.ContainsFunc(edited, func(o istio.Object) bool { return set.Affects(&k.SkippedInput, o) }):
+			case i == 1 &&
+				slices.ContainsFunc(edited, func(o istio.Object) bool { return set.Affects(&k.SkippedInput, o) }):
 				k.AffectsResult = !hasChanges(found)
 			default:
 				continue
@@ -430,7 +439,9 @@ type targetKey struct {
 func (r *diffRun) targetKeys(target string) (out []targetKey) {
 	for _, tcp := range r.tcpModes(target) {
 		sides, _ := r.comparisonSides(target, tcp)
-		key, same, err := policydiff.ComparisonKey(sides[0], sides[1], func(policy string) bool { return r.changedPolicies[policy] })
+		key, same, err := policydiff.ComparisonKey(sides[0], sides[1], func(policy string) bool {
+			return r.changedPolicies[policy]
+		})
 		out = append(out, targetKey{target, key, tcp, same, err})
 	}
 	return out
@@ -507,7 +518,8 @@ func (r *diffRun) findChangedPolicies() error {
 		for j := range set.Policies {
 			p := &set.Policies[j].Policy
 			other := r.sets[1-i].Policy(p.Namespace, p.Name)
-			changed := other == nil || !proto.Equal(p.Spec, other.Spec) || p.Annotations[istio.DryRun] != other.Annotations[istio.DryRun]
+			changed := other == nil || !proto.Equal(p.Spec, other.Spec) ||
+				p.Annotations[istio.DryRun] != other.Annotations[istio.DryRun]
 			if changed {
 				r.changedPolicies[p.Namespace+"/"+p.Name] = true
 			}

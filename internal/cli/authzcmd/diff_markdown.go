@@ -93,7 +93,9 @@ func writeChangeTable(w io.Writer, title string, rows []changeRow) {
 		if n := len(row.Targets) - 1; n > 0 {
 			more = fmt.Sprintf(" and %d more", n)
 		}
-		fmt.Fprintf(w, "| %s | %s | %s%s | %s → **%s** | %s |\n", client, markdownCode(request), markdownCode(row.Targets[0]), more, row.Before.Result, row.After.Result, escapeMarkdown(row.After.DecidedBy))
+		fmt.Fprintf(w, "| %s | %s | %s%s | %s → **%s** | %s |\n", client, markdownCode(request),
+			markdownCode(row.Targets[0]), more, row.Before.Result, row.After.Result,
+			escapeMarkdown(row.After.DecidedBy))
 	}
 	if more := len(rows) - maxTableRows; more > 0 {
 		fmt.Fprintf(w, "\nand %d more\n", more)

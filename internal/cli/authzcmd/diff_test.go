@@ -111,11 +111,15 @@ spec:
 		protocols = append(protocols, d.Protocol)
 		for _, c := range d.Changes {
 			changes++
-			for _, side := range []struct{ files, verdict string }{{"old dir", c.Before.Verdict}, {"new", c.After.Verdict}} {
+			for _, side := range []struct{ files, verdict string }{
+				{"old dir", c.Before.Verdict}, {"new", c.After.Verdict},
+			} {
 				want := map[string]int{"ALLOWED": exitOK, "DENIED": exitDenied}[side.verdict]
-				got, code := runForStdout(t, append([]string{"check", "-f", side.files, "--for", d.Targets[0]}, c.Flags...)...)
+				got, code := runForStdout(t,
+					append([]string{"check", "-f", side.files, "--for", d.Targets[0]}, c.Flags...)...)
 				if code != want {
-					t.Errorf("diff says %s, check of %s with %s says %s", side.verdict, side.files, strings.Join(c.Flags, " "), got)
+					t.Errorf("diff says %s, check of %s with %s says %s", side.verdict, side.files,
+						strings.Join(c.Flags, " "), got)
 				}
 			}
 		}
@@ -128,26 +132,32 @@ spec:
 // A repository in several versions is compared version by version, and what is the same for several is told once.
 func TestDiffComparesEachVariant(t *testing.T) {
 	policy := func(name, client string) string {
-		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name + ", namespace: shop}\nspec:\n" +
-			"  targetRefs: [{kind: Service, group: \"\", name: cart}]\n  rules: [{from: [{source: {namespaces: [" + client + "]}}]}]\n"
+		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +
+			", namespace: shop}\nspec:\n" +
+			"  targetRefs: [{kind: Service, group: \"\", name: cart}]\n  rules: [{from: [{source: {namespaces: [" +
+			client + "]}}]}]\n"
 	}
 	dir := t.TempDir()
 	for file, text := range map[string]string{
 		"before/base.yaml": policy("shared", "web"), "after/base.yaml": policy("shared", "jobs"),
-		"before/prod/p.yaml": policy("own", "a"), "after/prod/p.yaml": policy("own", "a"), "before/test/p.yaml": policy("own", "b"), "after/test/p.yaml": policy("own", "b"),
+		"before/prod/p.yaml": policy("own", "a"), "after/prod/p.yaml": policy("own", "a"),
+		"before/test/p.yaml": policy("own", "b"), "after/test/p.yaml": policy("own", "b"),
 	} {
 		file = filepath.Join(dir, file)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o750), os.WriteFile(file, []byte(text), 0o600)); err != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o750),
+			os.WriteFile(file, []byte(text), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	out, code := runForStdout(t, "diff", filepath.Join(dir, "before"), filepath.Join(dir, "after"), "-o", "markdown")
-	if code != exitDenied || !strings.HasPrefix(out, "# With prod, test\n") || strings.Count(out, "### Gains access") != 1 {
+	if code != exitDenied || !strings.HasPrefix(out, "# With prod, test\n") ||
+		strings.Count(out, "### Gains access") != 1 {
 		t.Errorf("exit code %d: %s", code, out)
 	}
 	// Before the overlays came there was one version, which goes with each of them.
 	out, code = runForStdout(t, "diff", filepath.Join(dir, "before", "base.yaml"), filepath.Join(dir, "after"))
-	if code != exitDenied || !strings.HasPrefix(out, "with prod:\n") || !strings.Contains(out, "\nwith test:\n") || !strings.Contains(out, "shop/own was added") {
+	if code != exitDenied || !strings.HasPrefix(out, "with prod:\n") || !strings.Contains(out, "\nwith test:\n") ||
+		!strings.Contains(out, "shop/own was added") {
 		t.Errorf("exit code %d: %s", code, out)
 	}
 }
@@ -196,11 +206,13 @@ spec: {selector: {matchLabels: {app: cart}}, rules: [{from: [{source: {principal
 func TestDiffCoversClientsThatBypassWaypoint(t *testing.T) {
 	dir := t.TempDir()
 	before, after := filepath.Join(dir, "before.yaml"), filepath.Join(dir, "after.yaml")
-	if err := errors.Join(os.WriteFile(before, []byte(waypointMeshYAML), 0o600), os.WriteFile(after, []byte(waypointMeshYAML+allowOnlyWaypointYAML), 0o600)); err != nil {
+	if err := errors.Join(os.WriteFile(before, []byte(waypointMeshYAML), 0o600),
+		os.WriteFile(after, []byte(waypointMeshYAML+allowOnlyWaypointYAML), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	out, code := runForStdout(t, "diff", before, after)
-	if code != exitDenied || !strings.Contains(out, "1 decision change found") || !strings.Contains(out, "ALLOWED -> DENIED") || !strings.Contains(out, "from cluster.local/ns/web/sa/front") {
+	if code != exitDenied || !strings.Contains(out, "1 decision change found") ||
+		!strings.Contains(out, "ALLOWED -> DENIED") || !strings.Contains(out, "from cluster.local/ns/web/sa/front") {
 		t.Errorf("exit code %d: %s", code, out)
 	}
 }

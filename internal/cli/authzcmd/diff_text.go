@@ -21,7 +21,8 @@ func (r *diffRun) writeText(w io.Writer, found []*targetDiff) {
 			fmt.Fprintf(w, "%s, %s\n", strings.Join(d.Targets, " and "), d.Protocol)
 		}
 		for i, c := range d.Changes {
-			fmt.Fprintf(w, "  %s -> %s  %s\n", c.Before.Result, c.After.Result, lint.EscapeControlChars(c.Witness.String()))
+			fmt.Fprintf(w, "  %s -> %s  %s\n", c.Before.Result, c.After.Result,
+				lint.EscapeControlChars(c.Witness.String()))
 			fmt.Fprintf(w, "    before: %s\n    after:  %s\n", c.Before.DecidedBy, c.After.DecidedBy)
 			fmt.Fprintf(w, "    %s\n", lint.EscapeControlChars(d.Commands[i]))
 		}
@@ -32,7 +33,8 @@ func (r *diffRun) writeText(w io.Writer, found []*targetDiff) {
 			}
 			edits[description] = edits[description] || e.HasEffect
 		}
-		changes, requests, truncated = changes+len(d.Changes), requests+d.Coverage.Requests, truncated || d.Coverage.Truncated
+		changes, requests, truncated = changes+len(d.Changes), requests+d.Coverage.Requests,
+			truncated || d.Coverage.Truncated
 	}
 	for _, description := range order {
 		if edits[description] {

@@ -21,11 +21,17 @@ func TestDryRunIsEvaluatedAsIfEnforced(t *testing.T) {
 		{"in JSON", both, "check . -o json", exitOK, `!"DENY"`},
 		{"in explain", both, "explain .", exitOK, "!would be denied"},
 		{"allows more", both, "check . --method PUT", exitDenied, "dry run: would be ALLOW by ALLOW policy shop/put"},
-		{"replay", mergeFiles(meshFiles(allowPut), log), replay, exitOK, "were enforced: 0 allowed, 1 denied\n\n     1  ALLOWED -> DENIED  GET /"},
+		{
+			"replay", mergeFiles(meshFiles(allowPut), log), replay, exitOK,
+			"were enforced: 0 allowed, 1 denied\n\n     1  ALLOWED -> DENIED  GET /",
+		},
 		{"replay in JSON", mergeFiles(meshFiles(allowPut), log), replay + " -o json", exitOK, `"verdict": "DENIED"`},
 		{"replay next to an enforced ALLOW", mergeFiles(both, log), replay, exitOK, "would change no decision"},
 		{"replay at ztunnel", mergeFiles(atZtunnel, log), replay, exitOK, "0 allowed, 1 denied"},
-		{"a DENY wins", meshFiles(allowPut, dryRunPolicy("d", cartTargetRef+denyAllSpec)), "check . --method PUT", exitOK, "!would be ALLOW"},
+		{
+			"a DENY wins", meshFiles(allowPut, dryRunPolicy("d", cartTargetRef+denyAllSpec)), "check . --method PUT",
+			exitOK, "!would be ALLOW",
+		},
 		{"enforced by ztunnel before 1.25.2", atZtunnel, "check . --istio 1.25.1", exitDenied, "DENY"},
 		{"not sent to ztunnel since 1.25.2", atZtunnel, "check . --istio 1.25.2", exitOK, "ALLOW"},
 	})

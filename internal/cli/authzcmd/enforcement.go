@@ -49,10 +49,13 @@ func (s *evalContext) enforcements() []enforcement {
 	for i := range s.set.Policies {
 		p := &s.set.Policies[i]
 		place := p.PlaceOf("")
-		one := enforcement{Namespace: p.Namespace, Name: p.Name, File: place.File, Line: place.Line, Enforcers: []enforcer{}}
+		one := enforcement{
+			Namespace: p.Namespace, Name: p.Name, File: place.File, Line: place.Line, Enforcers: []enforcer{},
+		}
 		e := enforcementOf(&p.Policy)
 		for _, by := range e.By[:min(len(e.By), maxListedEnforcers)] {
-			one.Enforcers = append(one.Enforcers, enforcer{by.Enforcer.String(), by.Name.String(), by.Guards.String(), by.L7})
+			one.Enforcers = append(one.Enforcers,
+				enforcer{by.Enforcer.String(), by.Name.String(), by.Guards.String(), by.L7})
 		}
 		one.OmittedEnforcers = max(len(e.By)-maxListedEnforcers, 0)
 		for _, o := range e.Unknown {
@@ -109,7 +112,8 @@ func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
 				continue
 			}
 		}
-		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, e.Namespace, e.Name, manifest.Place{File: e.File, Line: e.Line}, e.describeEnforcers())
+		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, e.Namespace, e.Name, manifest.Place{File: e.File, Line: e.Line},
+			e.describeEnforcers())
 		title = ""
 		e.setPitfallLines(set)
 		for _, t := range e.Pitfalls {
@@ -124,7 +128,8 @@ func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
 		}
 	}
 	if more := withPitfalls - 4*maxListedItems; more > 0 {
-		fmt.Fprintf(w, "  %d more policies for other targets have problems; run \"waypoint authz lint\" to see them\n", more)
+		fmt.Fprintf(w,
+			"  %d more policies for other targets have problems; run \"waypoint authz lint\" to see them\n", more)
 	}
 	unknown.write(w, title)
 }

@@ -138,13 +138,15 @@ func normalizationOptions(set *manifest.Set, mode string) (pathnorm.Options, err
 }
 
 func (f *evalFlags) loadDumpedChain(s *evalContext, c *manifest.Chain) (err error) {
-	s.dumpedChain, s.tcp, s.pathOptions, s.pathNormalization = c, !c.HTTP, c.PathOptions, normalizationModeName(c.PathOptions)
+	s.dumpedChain, s.tcp, s.pathOptions, s.pathNormalization = c, !c.HTTP, c.PathOptions,
+		normalizationModeName(c.PathOptions)
 	if f.TCP && c.HTTP {
 		return fmt.Errorf("--tcp cannot be used with chain %s, which is an HTTP chain", c)
 	}
 	for _, filter := range c.Filters {
 		if filter.HTTP == nil && filter.Network == nil && !isNonAuthzFilter(filter.Type) {
-			s.notes = append(s.notes, fmt.Sprintf("filter %s in this chain is not evaluated and may also reject requests", filter.Name))
+			s.notes = append(s.notes,
+				fmt.Sprintf("filter %s in this chain is not evaluated and may also reject requests", filter.Name))
 		}
 	}
 	s.chain, err = c.Compile()
@@ -154,8 +156,10 @@ func (f *evalFlags) loadDumpedChain(s *evalContext, c *manifest.Chain) (err erro
 // isHarmless knows the filters that refuse no request for reasons of authorization.
 func isNonAuthzFilter(filterType string) bool {
 	return slices.ContainsFunc([]string{
-		".HttpConnectionManager", ".tcp_proxy.v3.TcpProxy", ".router.v3.Router", ".cors.v3.Cors", ".fault.v3.HTTPFault", ".grpc_stats.v3.FilterConfig",
-		".grpc_web.v3.GrpcWeb", ".set_filter_state.v3.Config", "io.istio.http.peer_metadata.Config", "MetadataExchange", "stats.PluginConfig",
+		".HttpConnectionManager", ".tcp_proxy.v3.TcpProxy", ".router.v3.Router", ".cors.v3.Cors", ".fault.v3.HTTPFault",
+		".grpc_stats.v3.FilterConfig",
+		".grpc_web.v3.GrpcWeb", ".set_filter_state.v3.Config", "io.istio.http.peer_metadata.Config", "MetadataExchange",
+		"stats.PluginConfig",
 		".alpn.v2alpha1.FilterConfig", ".sni_cluster.v3.SniCluster",
 	}, func(known string) bool { return strings.HasSuffix(filterType, known) })
 }
@@ -184,18 +188,21 @@ func (f *evalFlags) selectChains(set *manifest.Set, port uint16) ([]*manifest.Ch
 			return []*manifest.Chain{c}, nil
 		case f.chainName != "" && (c.Name == f.chainName || c.String() == f.chainName):
 			exact = append(exact, c)
-		case f.chainName != "" && strings.Contains(c.String(), f.chainName), f.chainName == "" && c.HasRBAC() && f.matchesChain(c, port):
+		case f.chainName != "" && strings.Contains(c.String(), f.chainName),
+			f.chainName == "" && c.HasRBAC() && f.matchesChain(c, port):
 			fit = append(fit, c)
 		}
 	}
 	if len(exact) > 0 {
 		fit = exact
 	}
-	if f.chainName == "" && len(fit) == 0 && !slices.ContainsFunc(set.Chains, func(c manifest.Chain) bool { return c.HasRBAC() }) {
+	if f.chainName == "" && len(fit) == 0 &&
+		!slices.ContainsFunc(set.Chains, func(c manifest.Chain) bool { return c.HasRBAC() }) {
 		return nil, errors.New("no filter chain in the input has an RBAC filter, so no policy is enforced; to " +
 			"evaluate a chain anyway, select it with --chain")
 	}
-	if len(fit) > 0 && !slices.ContainsFunc(fit, func(c *manifest.Chain) bool { return c.String() != fit[0].String() }) {
+	if len(fit) > 0 &&
+		!slices.ContainsFunc(fit, func(c *manifest.Chain) bool { return c.String() != fit[0].String() }) {
 		return fit, nil
 	}
 	var names []string

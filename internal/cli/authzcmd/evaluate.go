@@ -37,8 +37,9 @@ func (q *checkRun) register(c *cobra.Command) {
 	q.requestFlags.register(c)
 	c.Flags().StringVarP(&q.output, "output", "o", "text", "output format: text or json")
 	complete.Values(c, "output", "text", "json")
-	c.Flags().IntVar(&q.nearestRules, "nearest", defaultNearestRules, "number of rules to explain for each action, such as DENY, "+
-		"best matches first; 0 shows all. Without this flag, an action with up to 20 rules is shown in full")
+	c.Flags().IntVar(&q.nearestRules, "nearest", defaultNearestRules,
+		"number of rules to explain for each action, such as DENY, "+
+			"best matches first; 0 shows all. Without this flag, an action with up to 20 rules is shown in full")
 }
 
 // A step with more rules than anybody would read is cut down to a few.
@@ -120,7 +121,8 @@ func (q *checkRun) evaluateDumpedChains(c *cobra.Command) ([]pathDecision, error
 		if first == nil {
 			first = a
 		}
-		same = same && a.Decision == first.Decision && a.Reason == first.Reason && reflect.DeepEqual(a.CustomPolicy, first.CustomPolicy)
+		same = same && a.Decision == first.Decision && a.Reason == first.Reason &&
+			reflect.DeepEqual(a.CustomPolicy, first.CustomPolicy)
 		names = append(names, chainWithLocation(s.dumpedChain))
 	}
 	if !same {
@@ -307,7 +309,8 @@ func (s *evalContext) fillDecision(out *checkResult, x *authz.ChainExplanation) 
 	if c := v.Custom; c != nil {
 		out.CustomPolicy = s.newPolicyRef(c.Policy, c.Source, "CUSTOM")
 		for _, stage := range x.Stages { // rules of istiod before 1.30 do not name the provider; the stage may
-			if out.CustomPolicy.Provider == "" && stage.Provider != "" && stage.Shadow != nil && stage.Shadow.Decision.Policy == c.Policy {
+			if out.CustomPolicy.Provider == "" && stage.Provider != "" && stage.Shadow != nil &&
+				stage.Shadow.Decision.Policy == c.Policy {
 				out.CustomPolicy.Provider = stage.Provider
 			}
 		}
@@ -369,7 +372,10 @@ func (s *evalContext) closestRule(x *authz.Explanation) *ruleResult {
 }
 
 func (s *evalContext) newRuleResult(p *authz.PolicyExplanation) ruleResult {
-	return ruleResult{policyRef: *s.newPolicyRef(p.Policy, p.Source, actionName(p.Action)), Matched: p.Matched, Reasons: s.matchReasons(p.Source, p.Reasons)}
+	return ruleResult{
+		policyRef: *s.newPolicyRef(p.Policy, p.Source, actionName(p.Action)), Matched: p.Matched,
+		Reasons: s.matchReasons(p.Source, p.Reasons),
+	}
 }
 
 // unknownPort says that a Service does not have the port.
@@ -379,7 +385,10 @@ func (s *evalContext) unknownPortNotes(port uint16) []string {
 	}
 	for _, svc := range s.set.Mesh.Services {
 		if svc.Object == s.target.Object && len(svc.Ports) > 0 {
-			return []string{fmt.Sprintf("%s has no port %d, so clients cannot connect to it", manifest.ObjectName(svc.Object), port)}
+			return []string{
+				fmt.Sprintf("%s has no port %d, so clients cannot connect to it",
+					manifest.ObjectName(svc.Object), port),
+			}
 		}
 	}
 	return nil
@@ -395,7 +404,8 @@ func (q *checkRun) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplana
 		}
 		for _, v := range e.Values {
 			flag := flagForAttribute(v.Attribute)
-			if v.Value != "absent" && v.Value != "unknown" && v.Value != `""` || flag == "" || slices.Contains(flags, flag) ||
+			if v.Value != "absent" && v.Value != "unknown" && v.Value != `""` || flag == "" ||
+				slices.Contains(flags, flag) ||
 				c.Flags().Changed(strings.TrimPrefix(flag, "--")) {
 				continue
 			}

@@ -128,7 +128,8 @@ func (q *checkRun) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, fi
 	}
 	a.run.evalCtx, a.run.Query = s, p.ObservedQuery(q.Query)
 	if a.run.Path != q.Path || a.run.Host != q.Host {
-		s.notes = append(s.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p, a.run.Path, cmp.Or(a.run.Host, "none")))
+		s.notes = append(s.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p,
+			a.run.Path, cmp.Or(a.run.Host, "none")))
 	}
 	a.checkResult = a.run.newResult()
 	return a, nil
@@ -178,7 +179,8 @@ func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.Pr
 func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 	a.Details = "connection closed due to policy rejection: allow policies exist, but none allowed"
 	if a.Policy != nil {
-		a.Details = "connection closed due to policy rejection: explicitly denied by: " + a.Policy.Namespace + "/" + a.Policy.Name
+		a.Details = "connection closed due to policy rejection: explicitly denied by: " + a.Policy.Namespace +
+			"/" + a.Policy.Name
 	}
 	if p.WaypointIdentity != "" && !p.Target.TCP {
 		a.Status = 503 // the waypoint's, which finds no way on
@@ -187,7 +189,11 @@ func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 
 // nobody is the answer where no proxy has any policy. What is wrong with the input is told all the same.
 func (q *checkRun) evaluateUnenforced(plan *proxypath.Plan) (*proxyDecision, error) {
-	t := manifest.Target{Object: plan.Destination, Target: istio.Target{Version: q.Version, RootNamespace: q.set.RootNamespace(), Objects: []istio.Object{plan.Destination}}}
+	t := manifest.Target{
+		Object: plan.Destination, Target: istio.Target{
+			Version: q.Version, RootNamespace: q.set.RootNamespace(), Objects: []istio.Object{plan.Destination},
+		},
+	}
 	s := &evalContext{set: q.set, target: &t, port: plan.Port, requestedPort: plan.Port, tcp: q.TCP, notes: plan.Notes}
 	if err := q.compilePolicies(s, q.set.IstioPolicies()); err != nil {
 		return nil, err
@@ -237,14 +243,19 @@ func mergeDecisions(all []pathDecision, differ bool) *checkResult {
 		}
 		if len(all) > 1 {
 			d := o.decidingProxy()
-			out.Possibilities = append(out.Possibilities, possibleDecision{Condition: o.condition, Decision: d.Decision, Reason: d.Reason, Policy: d.Policy, ClosestRule: d.ClosestRule, DecidedBy: d.DecidedBy})
+			out.Possibilities = append(out.Possibilities, possibleDecision{
+				Condition: o.condition, Decision: d.Decision, Reason: d.Reason, Policy: d.Policy,
+				ClosestRule: d.ClosestRule, DecidedBy: d.DecidedBy,
+			})
 		}
 	}
 	switch {
 	case all[0].variesByPod:
-	case out.Decision == decisionDepends && slices.ContainsFunc(all, func(o pathDecision) bool { return proxypath.IsPortCondition(o.condition) }):
+	case out.Decision == decisionDepends &&
+		slices.ContainsFunc(all, func(o pathDecision) bool { return proxypath.IsPortCondition(o.condition) }):
 		out.Reason = "the decision depends on the port or on which PeerAuthentication applies"
-		out.Notes = append(out.Notes, "specify the port with --port, and pass only the PeerAuthentications that are applied")
+		out.Notes = append(out.Notes,
+			"specify the port with --port, and pass only the PeerAuthentications that are applied")
 	case out.Decision == decisionDepends:
 		out.Notes = append(out.Notes, "add the Service, its Namespace and its pods to the input, or set the data "+
 			"plane mode with --pods ambient or --pods sidecar")

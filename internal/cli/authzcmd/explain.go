@@ -135,7 +135,8 @@ func (s *evalContext) stageResults(x *authz.ChainExplanation, i int) []stageResu
 		}
 		r.OmittedRules = e.Omitted
 		r.Outcome = stageOutcome(&r, e)
-		if r.DryRun && r.Action == "ALLOW" && !e.Decision.Allowed && in.Enforced != nil && in.Enforced.Decision.Allowed {
+		if r.DryRun && r.Action == "ALLOW" && !e.Decision.Allowed && in.Enforced != nil &&
+			in.Enforced.Decision.Allowed {
 			r.Outcome = "no dry-run rule matches, but an enforced ALLOW rule does, so the request would still be " +
 				"allowed"
 		}
@@ -184,7 +185,8 @@ func writeExplain(w io.Writer, r *checkResult, all []pathDecision) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
 	writeSecondaryDecisions(w, r)
 	if r.Status != 0 {
-		fmt.Fprintf(w, "  The client receives %s\n", strings.TrimSpace(fmt.Sprintf("status %d. %s", r.Status, formatDetails(r.Details))))
+		fmt.Fprintf(w, "  The client receives %s\n",
+			strings.TrimSpace(fmt.Sprintf("status %d. %s", r.Status, formatDetails(r.Details))))
 	} else if r.Details != "" {
 		fmt.Fprintf(w, "  The connection is closed. %s\n", formatDetails(r.Details))
 	}
@@ -238,7 +240,8 @@ func writeNotEnforced(w io.Writer, r *checkResult) {
 		if count[n.Reason]++; count[n.Reason] > 4*maxListedItems {
 			continue
 		}
-		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, n.Namespace, n.Name, manifest.Place{File: n.File, Line: n.Line}, n.Reason)
+		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, n.Namespace, n.Name,
+			manifest.Place{File: n.File, Line: n.Line}, n.Reason)
 		title = ""
 	}
 	for _, cause := range slices.Sorted(maps.Keys(count)) {

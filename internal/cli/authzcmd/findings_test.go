@@ -7,23 +7,51 @@ import (
 
 func TestLintReportsOverlyBroadPolicies(t *testing.T) {
 	own := policyYAML("own", "rules: [{from: [{source: {namespaces: [shop]}}]}]")
-	db := objectYAML("v1", "Service", "cart", "", "selector: {app: cart}, ports: [{name: http, port: 80}, {name: tcp, port: 5432, targetPort: 15432}]")
+	db := objectYAML("v1", "Service", "cart", "",
+		"selector: {app: cart}, ports: [{name: http, port: 80}, {name: tcp, port: 5432, targetPort: 15432}]")
 	deny := func(more string) string {
 		return policyYAML("d", cartSelector+", action: DENY, rules: [{to: [{operation: {methods: [DELETE]"+more+"}}]}]")
 	}
 	const route = "targetRefs: [{kind: HTTPRoute, group: gateway.networking.k8s.io, name: r}]"
 	runCommandCases(t, []commandCase{
-		{"allow-all", meshFiles(policyYAML("istio-system/all", "rules: [{}]"), own), "lint .", exitDenied, "warning: AuthorizationPolicy istio-system/all"},
-		{"reported once", meshFiles(policyYAML("istio-system/all", "rules: [{}]"), own), "lint .", exitDenied, "!shadowed-rule"},
-		{"at all waypoints", meshFiles(policyYAML("istio-system/all", gatewayClassTargetRef+", rules: [{}]")), "lint .", exitDenied, "mesh-wide-allow-all"},
-		{"by a wildcard", meshFiles(policyYAML("istio-system/all", `rules: [{to: [{operation: {paths: ["/*"]}}]}]`)), "lint .", exitDenied, "mesh-wide-allow-all"},
-		{"with a selector", meshFiles(policyYAML("istio-system/all", cartSelector+", rules: [{}]")), "lint .", exitOK, "!mesh-wide-allow-all"},
-		{"a DENY closes a TCP port", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), db, cartDeploymentYAML(""), deny("")), "lint .", exitDenied, "port 15432 of the pods"},
+		{
+			"allow-all", meshFiles(policyYAML("istio-system/all", "rules: [{}]"), own), "lint .", exitDenied,
+			"warning: AuthorizationPolicy istio-system/all",
+		},
+		{
+			"reported once", meshFiles(policyYAML("istio-system/all", "rules: [{}]"), own), "lint .", exitDenied,
+			"!shadowed-rule",
+		},
+		{
+			"at all waypoints", meshFiles(policyYAML("istio-system/all", gatewayClassTargetRef+", rules: [{}]")),
+			"lint .", exitDenied, "mesh-wide-allow-all",
+		},
+		{
+			"by a wildcard", meshFiles(policyYAML("istio-system/all", `rules: [{to: [{operation: {paths: ["/*"]}}]}]`)),
+			"lint .", exitDenied, "mesh-wide-allow-all",
+		},
+		{
+			"with a selector", meshFiles(policyYAML("istio-system/all", cartSelector+", rules: [{}]")), "lint .",
+			exitOK, "!mesh-wide-allow-all",
+		},
+		{
+			"a DENY closes a TCP port", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), db, cartDeploymentYAML(""),
+				deny("")), "lint .", exitDenied, "port 15432 of the pods",
+		},
 		{"without the pods", meshFiles(db, deny("")), "lint .", exitDenied, "l7-on-tcp-port"},
-		{"limited to HTTP", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), db, cartDeploymentYAML(""), deny(`, ports: ["80"]`)), "lint .", exitOK, "!l7-on-tcp-port"},
+		{
+			"limited to HTTP", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), db, cartDeploymentYAML(""),
+				deny(`, ports: ["80"]`)), "lint .", exitOK, "!l7-on-tcp-port",
+		},
 		{"an HTTPRoute", meshFiles(policyYAML("r", route+denyAllSpec)), "lint .", exitDenied, "0 errors, 1 warning"},
-		{"with the feature flag", meshFiles(policyYAML("r", route+denyAllSpec)), "lint . --disable target-route", exitOK, "0 errors, 0 warnings"},
-		{"AUDIT for an HTTPRoute", meshFiles(policyYAML("r", route+", action: AUDIT, rules: [{}]")), "lint .", exitDenied, "target-kind"},
+		{
+			"with the feature flag", meshFiles(policyYAML("r", route+denyAllSpec)), "lint . --disable target-route",
+			exitOK, "0 errors, 0 warnings",
+		},
+		{
+			"AUDIT for an HTTPRoute", meshFiles(policyYAML("r", route+", action: AUDIT, rules: [{}]")), "lint .",
+			exitDenied, "target-kind",
+		},
 	})
 }
 
@@ -31,7 +59,8 @@ func TestLintOmitsNotesWithoutEvidence(t *testing.T) {
 	const clean = "0 errors, 0 warnings, 0 notes"
 	unnamed := strings.Replace(annotatedDeploymentYAML("job", "", ""), "namespace: shop, ", "", 1)
 	selecting := func(app string) map[string]string {
-		return meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""), gatewayYAML("edge", "istio", ""), cartDeploymentYAML(""), unnamed,
+		return meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""),
+			gatewayYAML("edge", "istio", ""), cartDeploymentYAML(""), unnamed,
 			policyYAML("p", "selector: {matchLabels: {app: "+app+"}}"))
 	}
 	runCommandCases(t, []commandCase{
@@ -77,7 +106,8 @@ func TestMarkdownDiffShowsConditions(t *testing.T) {
 		"with x-team: ops` |": `{when: [{key: "request.headers[x-team]", values: [ops]}]}`,
 		" for 192.0.2.":       `{from: [{source: {remoteIpBlocks: [192.0.2.0/24]}}]}`,
 	} {
-		files := beforeAfterFiles(policyYAML("none", cartTargetRef), policyYAML("p", cartTargetRef+", rules: ["+rule+"]"))
+		files := beforeAfterFiles(policyYAML("none", cartTargetRef),
+			policyYAML("p", cartTargetRef+", rules: ["+rule+"]"))
 		all = append(all, commandCase{want, files, "diff a.yaml b.yaml -o markdown", exitDenied, want})
 	}
 	runCommandCases(t, all)

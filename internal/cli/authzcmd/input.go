@@ -29,10 +29,13 @@ type inputFlags struct {
 
 func (in *inputFlags) register(c *cobra.Command) {
 	f := c.Flags()
-	f.StringArrayVarP(&in.files, "filename", "f", nil, `manifest file or directory, or "-" for standard input (repeatable)`)
-	f.StringArrayVar(&in.excludePatterns, "exclude", nil, "path, name or glob pattern of files and directories to skip, such "+
-		"as testdata or '*-staging.yaml' (repeatable)")
-	f.StringVar(&in.variant, "variant", "", "overlay or file to use when the input defines the same resources more than once, such as overlays/prod")
+	f.StringArrayVarP(&in.files, "filename", "f", nil,
+		`manifest file or directory, or "-" for standard input (repeatable)`)
+	f.StringArrayVar(&in.excludePatterns, "exclude", nil,
+		"path, name or glob pattern of files and directories to skip, such "+
+			"as testdata or '*-staging.yaml' (repeatable)")
+	f.StringVar(&in.variant, "variant", "",
+		"overlay or file to use when the input defines the same resources more than once, such as overlays/prod")
 	f.StringVarP(&in.namespace, "namespace", "n", "default", "namespace for resources that do not specify one")
 	f.BoolVarP(&in.verbose, "verbose", "v", false, "also list the files and resources that were ignored")
 }
@@ -76,7 +79,8 @@ func (in *inputFlags) loadVariants(cmd *cobra.Command) ([]manifest.Variant, erro
 		return nil, errors.New("no input: specify files or directories with -f")
 	}
 	all, err := manifest.LoadVariants(in.files, manifest.Options{
-		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.excludePatterns, Cache: in.cache, Repository: true, BuildOverlays: in.buildOverlays,
+		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.excludePatterns, Cache: in.cache, Repository: true,
+		BuildOverlays: in.buildOverlays,
 		Kustomize: func(dir string) ([]byte, error) {
 			b, err := kustomize.Build(dir)
 			if err != nil {
@@ -187,7 +191,8 @@ func (c *targetFlags) register(cmd *cobra.Command) {
 	f.BoolVar(&c.TCP, "tcp", false, "treat the traffic as plain TCP instead of HTTP")
 	f.StringSliceVar(&c.TrustDomains, "trust-domain", nil, "trust domain of the mesh, followed by its aliases "+
 		"(default: from MeshConfig, or cluster.local)")
-	f.StringVar(&c.istioVersion, "istio", "", "istiod version to emulate, such as 1.27 (default: the latest supported version)")
+	f.StringVar(&c.istioVersion, "istio", "",
+		"istiod version to emulate, such as 1.27 (default: the latest supported version)")
 }
 
 // read checks the flags.
@@ -196,7 +201,8 @@ func (c *targetFlags) parseIstioVersion() (err error) {
 		return fmt.Errorf("--istio: %w", err)
 	}
 	if known, ok := istio.TakenAs(c.istioVersion); ok {
-		fmt.Fprintf(c.cmd.ErrOrStderr(), "note: istiod %s is newer than the supported versions; treating it as %s\n", c.istioVersion, known)
+		fmt.Fprintf(c.cmd.ErrOrStderr(), "note: istiod %s is newer than the supported versions; treating it as %s\n",
+			c.istioVersion, known)
 	}
 	return nil
 }

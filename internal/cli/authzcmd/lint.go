@@ -73,7 +73,8 @@ func (r *lintRun) run(cmd *cobra.Command) error {
 	}
 	for _, id := range r.disabledRules {
 		if !slices.ContainsFunc(known, func(rule lint.Rule) bool { return rule.ID == id }) {
-			return fmt.Errorf("--disable: unknown lint rule %q; run \"waypoint authz lint --rules\" to list the rules", id)
+			return fmt.Errorf("--disable: unknown lint rule %q; run \"waypoint authz lint --rules\" to list the rules",
+				id)
 		}
 	}
 	findings, err := r.collectFindings(cmd)

@@ -79,7 +79,8 @@ type sarifLocation struct {
 
 // levels are the words of SARIF and of GitHub's annotations for a severity.
 var severityNames = map[lint.Severity]struct{ sarif, github, gitlab string }{
-	lint.Error: {"error", "error", "critical"}, lint.Warning: {"warning", "warning", "major"}, lint.Info: {"note", "notice", "info"},
+	lint.Error: {"error", "error", "critical"}, lint.Warning: {"warning", "warning", "major"},
+	lint.Info: {"note", "notice", "info"},
 }
 
 func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
@@ -94,8 +95,12 @@ func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
 	for i := range findings {
 		f := &findings[i]
 		result := sarifResult{
-			RuleID: f.Rule, RuleIndex: slices.IndexFunc(rules, func(r lint.Rule) bool { return r.ID == f.Rule }), Level: severityNames[f.Severity].sarif,
-			Message: sarifText{escapeSARIF(f.Object+": "+f.Text) + ".\n" + escapeSARIF(remedySentence(f)) + "."}, Locations: make([]sarifLocation, 1),
+			RuleID: f.Rule, RuleIndex: slices.IndexFunc(rules, func(r lint.Rule) bool { return r.ID == f.Rule }),
+			Level: severityNames[f.Severity].sarif,
+			Message: sarifText{
+				escapeSARIF(f.Object+": "+f.Text) + ".\n" + escapeSARIF(remedySentence(f)) + ".",
+			},
+			Locations:           make([]sarifLocation, 1),
 			PartialFingerprints: map[string]string{"finding/v1": fingerprint(f)},
 		}
 		at := &result.Locations[0].PhysicalLocation
@@ -103,13 +108,17 @@ func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
 		at.Region.StartLine = max(f.Place.Line, 1)
 		run.Results = append(run.Results, result)
 	}
-	return writeJSON(cmd, sarifLog{"https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json", "2.1.0", []sarifRun{run}})
+	return writeJSON(cmd, sarifLog{
+		"https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json", "2.1.0",
+		[]sarifRun{run},
+	})
 }
 
 // sarifPlain escapes what SARIF interprets in a message: square brackets form
 // links (section 3.11.6) and braces form placeholders (section 3.11.5).
 func escapeSARIF(text string) string {
-	return strings.NewReplacer(`\`, `\\`, "[", `\[`, "]", `\]`, "{", "{{", "}", "}}").Replace(lint.EscapeControlChars(text))
+	return strings.NewReplacer(`\`, `\\`, "[", `\[`, "]", `\]`, "{", "{{", "}",
+		"}}").Replace(lint.EscapeControlChars(text))
 }
 
 // remedy begins a sentence.
@@ -130,7 +139,9 @@ func repoRelativePath(file string) string {
 
 // fingerprint is the same for a finding whose line has moved.
 func fingerprint(f *lint.Finding) string {
-	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join([]string{f.Rule, f.Object, f.Field, f.Text, repoRelativePath(f.Place.File)}, "\n"))))[:32]
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join([]string{
+		f.Rule, f.Object, f.Field, f.Text, repoRelativePath(f.Place.File),
+	}, "\n"))))[:32]
 }
 
 // writeAnnotations writes GitHub's workflow commands, which show findings beside the lines of a change.
@@ -138,7 +149,8 @@ func writeGitHubAnnotations(w io.Writer, findings []lint.Finding) {
 	message := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A")
 	property := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A", ":", "%3A", ",", "%2C")
 	for _, f := range findings {
-		fmt.Fprintf(w, "::%s file=%s,line=%d,title=%s::%s\n", severityNames[f.Severity].github, property.Replace(repoRelativePath(f.Place.File)), max(f.Place.Line, 1),
+		fmt.Fprintf(w, "::%s file=%s,line=%d,title=%s::%s\n", severityNames[f.Severity].github,
+			property.Replace(repoRelativePath(f.Place.File)), max(f.Place.Line, 1),
 			property.Replace(f.Rule), message.Replace(f.Object+": "+f.Text+".\n"+remedySentence(&f)+"."))
 	}
 }
@@ -161,7 +173,10 @@ func writeGitLabReport(cmd *cobra.Command, findings []lint.Finding) error {
 	out := []gitLabIssue{}
 	for i := range findings {
 		f := &findings[i]
-		issue := gitLabIssue{Description: f.Object + ": " + f.Text + ". " + remedySentence(f), CheckName: f.Rule, Fingerprint: fingerprint(f), Severity: severityNames[f.Severity].gitlab}
+		issue := gitLabIssue{
+			Description: f.Object + ": " + f.Text + ". " + remedySentence(f), CheckName: f.Rule,
+			Fingerprint: fingerprint(f), Severity: severityNames[f.Severity].gitlab,
+		}
 		issue.Location.Path, issue.Location.Lines.Begin = repoRelativePath(f.Place.File), max(f.Place.Line, 1)
 		out = append(out, issue)
 	}

@@ -71,8 +71,10 @@ func TestLintSARIFOutput(t *testing.T) {
 	if !levels["error"] || !levels["note"] {
 		t.Errorf("levels %v", levels)
 	}
-	writeFile(t, "good.yaml", strings.ReplaceAll(flawedPolicyYAML, `["/dex/**", "/a", "/a*"]`, `[/a]`)[:strings.Index(flawedPolicyYAML, "  - from")-len(`["/dex/**", "/a", "/a*"]`)+len(`[/a]`)])
-	if out, code := runForStdout(t, "lint", "good.yaml", "-o", "sarif"); code != exitOK || !strings.Contains(out, `"results": []`) {
+	writeFile(t, "good.yaml", strings.ReplaceAll(flawedPolicyYAML, `["/dex/**", "/a", "/a*"]`,
+		`[/a]`)[:strings.Index(flawedPolicyYAML, "  - from")-len(`["/dex/**", "/a", "/a*"]`)+len(`[/a]`)])
+	if out, code := runForStdout(t, "lint", "good.yaml", "-o", "sarif"); code != exitOK ||
+		!strings.Contains(out, `"results": []`) {
 		t.Errorf("a policy without mistakes: exit code %d, %s", code, out)
 	}
 }
@@ -92,7 +94,8 @@ func TestLintGitHubAndGitLabOutput(t *testing.T) {
 	}
 	out, _ = runForStdout(t, "lint", "a,b.yaml", "-o", "gitlab")
 	var issues []gitLabIssue
-	if err := json.Unmarshal([]byte(out), &issues); err != nil || len(issues) == 0 || issues[0].Location.Path != "a,b.yaml" || issues[0].Fingerprint == "" {
+	if err := json.Unmarshal([]byte(out), &issues); err != nil || len(issues) == 0 ||
+		issues[0].Location.Path != "a,b.yaml" || issues[0].Fingerprint == "" {
 		t.Errorf("%v: %s", err, out)
 	}
 }
@@ -140,7 +143,8 @@ func TestPreCommitHooks(t *testing.T) {
 	writeFile(t, "policies/a.yaml", flawedPolicyYAML)
 	for _, h := range hooks {
 		words := strings.Fields(h.Entry)
-		if out, code := runForStdout(t, slices.Concat(words[2:], h.Args)...); code != exitDenied || !strings.Contains(out, "policies/a.yaml:7: error") {
+		if out, code := runForStdout(t, slices.Concat(words[2:], h.Args)...); code != exitDenied ||
+			!strings.Contains(out, "policies/a.yaml:7: error") {
 			t.Errorf("%s: exit code %d: %s", h.Entry, code, out)
 		}
 	}

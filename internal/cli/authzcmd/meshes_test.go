@@ -28,7 +28,8 @@ func objectYAML(version, kind, name, labels, spec string) string {
 	if !ok {
 		namespace, name = "shop", namespace
 	}
-	return fmt.Sprintf("---\napiVersion: %s\nkind: %s\nmetadata: {name: %s, namespace: %s, labels: {%s}}\nspec: {%s}\n", version, kind, name, namespace, labels, spec)
+	return fmt.Sprintf("---\napiVersion: %s\nkind: %s\nmetadata: {name: %s, namespace: %s, labels: {%s}}\nspec: {%s}\n",
+		version, kind, name, namespace, labels, spec)
 }
 
 func shopNamespaceYAML(labels string) string {
@@ -36,11 +37,13 @@ func shopNamespaceYAML(labels string) string {
 }
 
 func serviceYAML(name, more string) string {
-	return objectYAML("v1", "Service", name, "", more+"selector: {app: "+name+"}, ports: [{name: http, port: 80, targetPort: 8080}]")
+	return objectYAML("v1", "Service", name, "",
+		more+"selector: {app: "+name+"}, ports: [{name: http, port: 80, targetPort: 8080}]")
 }
 
 func cartDeploymentYAML(labels string) string {
-	return objectYAML("apps/v1", "Deployment", "cart", "", "selector: {}, template: {metadata: {labels: {app: cart, "+labels+"}}, spec: {containers: [{name: a}]}}")
+	return objectYAML("apps/v1", "Deployment", "cart", "",
+		"selector: {}, template: {metadata: {labels: {app: cart, "+labels+"}}, spec: {containers: [{name: a}]}}")
 }
 
 func gatewayYAML(name, class, labels string) string {
@@ -52,13 +55,15 @@ func policyYAML(name, spec string) string {
 }
 
 func requestAuthnYAML(spec string) string {
-	return objectYAML("security.istio.io/v1", "RequestAuthentication", "tokens", "", spec+", jwtRules: [{issuer: a, jwksUri: 'https://a.example/keys'}]")
+	return objectYAML("security.istio.io/v1", "RequestAuthentication", "tokens", "",
+		spec+", jwtRules: [{issuer: a, jwksUri: 'https://a.example/keys'}]")
 }
 
 // rewrites leads what begins with one path to the cart, with another one in its place.
 func rewriteRouteYAML(parent, from, to string) string {
-	return objectYAML("gateway.networking.k8s.io/v1", "HTTPRoute", "r", "", "parentRefs: [{"+parent+"}], rules: [{matches: [{path: {value: "+from+"}}], backendRefs: [{name: cart}], "+
-		"filters: [{type: URLRewrite, urlRewrite: {path: {replacePrefixMatch: "+to+"}}}]}]")
+	return objectYAML("gateway.networking.k8s.io/v1", "HTTPRoute", "r", "",
+		"parentRefs: [{"+parent+"}], rules: [{matches: [{path: {value: "+from+"}}], backendRefs: [{name: cart}], "+
+			"filters: [{type: URLRewrite, urlRewrite: {path: {replacePrefixMatch: "+to+"}}}]}]")
 }
 
 // asking is a command with the files that it reads, and a part of its answer.
@@ -88,7 +93,8 @@ func runCommandCases(t *testing.T, all []commandCase) {
 			}
 			out, code := runForStdout(t, args...)
 			if want, not := strings.CutPrefix(c.want, "!"); code != c.code || strings.Contains(out, want) == not {
-				t.Errorf("waypoint authz %s: want %q and exit code %d, got %d:\n%s", c.command, c.want, c.code, code, out)
+				t.Errorf("waypoint authz %s: want %q and exit code %d, got %d:\n%s", c.command, c.want,
+					c.code, code, out)
 			}
 		})
 	}
@@ -106,23 +112,70 @@ func beforeAfterFiles(before, more string) map[string]string {
 // Nobody who refuses is overlooked, however a mesh says that it is on the way.
 func TestCheckFindsEveryEnforcingProxy(t *testing.T) {
 	const cart = "check m.yaml --for Service/shop/cart"
-	class, headless := policyYAML("istio-system/all", gatewayClassTargetRef+denyAllSpec), serviceYAML("cart", "clusterIP: None, ")
-	ingress := shopNamespaceYAML(sidecarInjectionLabel) + serviceYAML("cart", "") + gatewayYAML("in", "istio", "") + gatewayYAML("other", "istio", "") + policyYAML("d", cartSelector+denyAdminSpec) + rewriteRouteYAML("name: in", "/public", "/admin")
+	class, headless := policyYAML("istio-system/all", gatewayClassTargetRef+denyAllSpec),
+		serviceYAML("cart", "clusterIP: None, ")
+	ingress := shopNamespaceYAML(sidecarInjectionLabel) + serviceYAML("cart", "") + gatewayYAML("in", "istio", "") +
+		gatewayYAML("other", "istio", "") + policyYAML("d", cartSelector+denyAdminSpec) +
+		rewriteRouteYAML("name: in", "/public", "/admin")
 	runCommandCases(t, []commandCase{
 		{"a class alone", meshFiles(class), "check m.yaml", exitDenied, "istio-system/all"},
-		{"the waypoint of the Namespace", meshFiles(shopNamespaceYAML(useWaypointLabels), gatewayYAML("other", "istio-waypoint", ""), policyYAML("d", waypointTargetRef+denyAllSpec)), "check m.yaml --for Service/shop/cart", exitDenied, "shop/d"},
-		{"a waypoint that pods name", meshFiles(shopNamespaceYAML(ambientLabel), cartDeploymentYAML("istio.io/use-waypoint: waypoint"), policyYAML("d", waypointTargetRef+denyAllSpec)), "check m.yaml --for Deployment/shop/cart", exitDenied, "shop/d"},
-		{"headless, a waypoint for workloads", meshFiles(shopNamespaceYAML(useWaypointLabels), headless, gatewayYAML("waypoint", "istio-waypoint", "istio.io/waypoint-for: workload"), policyYAML("d", waypointTargetRef+denyAllSpec)), cart, exitDenied, "shop/d"},
-		{"headless, one for services", meshFiles(shopNamespaceYAML(useWaypointLabels), headless, gatewayYAML("waypoint", "istio-waypoint", ""), policyYAML("d", cartTargetRef+denyAllSpec)), cart, exitOK, "ALLOW"},
-		{"pods with a revision", meshFiles(shopNamespaceYAML(""), serviceYAML("cart", ""), cartDeploymentYAML("istio.io/rev: canary"), policyYAML("d", "")), cart, exitDenied, "sidecar"},
-		{"no injection in the Namespace", meshFiles(shopNamespaceYAML(ambientLabel+", istio-injection: disabled"), serviceYAML("cart", ""), cartDeploymentYAML(`sidecar.istio.io/inject: "true"`), policyYAML("d", "")), cart, exitDenied, "ztunnel"},
-		{"labels of a Gateway", meshFiles(gatewayYAML("in", "istio", "team: a"), policyYAML("d", "selector: {matchLabels: {team: a}}")), "check m.yaml --for Gateway/shop/in", exitDenied, "gateway shop/in"},
-		{"a gateway by another label", meshFiles(shopNamespaceYAML(ambientLabel), policyYAML("d", "selector: {matchLabels: {app.kubernetes.io/name: internal-ingressgateway}}, action: DENY, rules: [{from: [{source: {remoteIpBlocks: [192.0.2.0/24]}}]}]")),
-			"check m.yaml --remote-ip 192.0.2.1", exitDenied, "the gateway of"},
-		{"the routes of a gateway", meshFiles(ingress), cart + " --path /public --source cluster.local/ns/shop/sa/in-istio", exitDenied, "shop/d"},
-		{"are not those of another", meshFiles(ingress), cart + " --path /public --source cluster.local/ns/shop/sa/other-istio", exitOK, "ALLOW"},
-		{"two rewrites", meshFiles(shopNamespaceYAML(sidecarInjectionLabel+", istio.io/use-waypoint: waypoint, istio.io/ingress-use-waypoint: 'true'"), serviceYAML("cart", ""), gatewayYAML("in", "istio", ""), policyYAML("d", cartSelector+denyAdminSpec),
-			gatewayYAML("waypoint", "istio-waypoint", ""), rewriteRouteYAML("name: in", "/a", "/b"), rewriteRouteYAML("kind: Service, name: cart", "/b", "/admin")), cart + " --path /a --source cluster.local/ns/shop/sa/in-istio", exitDenied, "shop/d"},
+		{
+			"the waypoint of the Namespace", meshFiles(shopNamespaceYAML(useWaypointLabels),
+				gatewayYAML("other", "istio-waypoint", ""), policyYAML("d", waypointTargetRef+denyAllSpec)),
+			"check m.yaml --for Service/shop/cart", exitDenied, "shop/d",
+		},
+		{
+			"a waypoint that pods name", meshFiles(shopNamespaceYAML(ambientLabel),
+				cartDeploymentYAML("istio.io/use-waypoint: waypoint"), policyYAML("d", waypointTargetRef+denyAllSpec)),
+			"check m.yaml --for Deployment/shop/cart", exitDenied, "shop/d",
+		},
+		{
+			"headless, a waypoint for workloads", meshFiles(shopNamespaceYAML(useWaypointLabels), headless,
+				gatewayYAML("waypoint", "istio-waypoint", "istio.io/waypoint-for: workload"),
+				policyYAML("d", waypointTargetRef+denyAllSpec)), cart, exitDenied, "shop/d",
+		},
+		{
+			"headless, one for services", meshFiles(shopNamespaceYAML(useWaypointLabels), headless,
+				gatewayYAML("waypoint", "istio-waypoint", ""), policyYAML("d", cartTargetRef+denyAllSpec)), cart,
+			exitOK, "ALLOW",
+		},
+		{
+			"pods with a revision", meshFiles(shopNamespaceYAML(""), serviceYAML("cart", ""),
+				cartDeploymentYAML("istio.io/rev: canary"), policyYAML("d", "")), cart, exitDenied, "sidecar",
+		},
+		{
+			"no injection in the Namespace", meshFiles(shopNamespaceYAML(ambientLabel+", istio-injection: disabled"),
+				serviceYAML("cart", ""), cartDeploymentYAML(`sidecar.istio.io/inject: "true"`), policyYAML("d", "")),
+			cart, exitDenied, "ztunnel",
+		},
+		{
+			"labels of a Gateway", meshFiles(gatewayYAML("in", "istio", "team: a"),
+				policyYAML("d", "selector: {matchLabels: {team: a}}")), "check m.yaml --for Gateway/shop/in",
+			exitDenied, "gateway shop/in",
+		},
+		{
+			"a gateway by another label", meshFiles(shopNamespaceYAML(ambientLabel),
+				policyYAML("d",
+					"selector: {matchLabels: {app.kubernetes.io/name: internal-ingressgateway}}, action: DENY, "+
+						"rules: [{from: [{source: {remoteIpBlocks: [192.0.2.0/24]}}]}]")),
+			"check m.yaml --remote-ip 192.0.2.1", exitDenied, "the gateway of",
+		},
+		{
+			"the routes of a gateway", meshFiles(ingress),
+			cart + " --path /public --source cluster.local/ns/shop/sa/in-istio", exitDenied, "shop/d",
+		},
+		{
+			"are not those of another", meshFiles(ingress),
+			cart + " --path /public --source cluster.local/ns/shop/sa/other-istio", exitOK, "ALLOW",
+		},
+		{
+			"two rewrites", meshFiles(shopNamespaceYAML(sidecarInjectionLabel+
+				", istio.io/use-waypoint: waypoint, istio.io/ingress-use-waypoint: 'true'"), serviceYAML("cart", ""),
+				gatewayYAML("in", "istio", ""), policyYAML("d", cartSelector+denyAdminSpec),
+				gatewayYAML("waypoint", "istio-waypoint", ""), rewriteRouteYAML("name: in", "/a", "/b"),
+				rewriteRouteYAML("kind: Service, name: cart", "/b", "/admin")),
+			cart + " --path /a --source cluster.local/ns/shop/sa/in-istio", exitDenied, "shop/d",
+		},
 	})
 }
 
@@ -130,14 +183,27 @@ func TestCheckFindsEveryEnforcingProxy(t *testing.T) {
 func TestDiffDetectsIndirectChanges(t *testing.T) {
 	const diff = "diff a.yaml b.yaml"
 	class := policyYAML("istio-system/all", gatewayClassTargetRef+denyAllSpec)
-	guarded := shopNamespaceYAML(sidecarInjectionLabel) + serviceYAML("cart", "") + policyYAML("d", cartSelector+denyAdminSpec)
-	classic := objectYAML("networking.istio.io/v1", "VirtualService", "r", "", "gateways: [web], hosts: ['*'], http: [{match: [{uri: {prefix: /open/}}], rewrite: {uri: /}, route: [{destination: {host: cart}}]}]")
+	guarded := shopNamespaceYAML(sidecarInjectionLabel) + serviceYAML("cart", "") +
+		policyYAML("d", cartSelector+denyAdminSpec)
+	classic := objectYAML("networking.istio.io/v1", "VirtualService", "r", "",
+		"gateways: [web], hosts: ['*'], http: [{match: [{uri: {prefix: /open/}}], rewrite: {uri: /}, route: "+
+			"[{destination: {host: cart}}]}]")
 	runCommandCases(t, []commandCase{
 		{"a class", beforeAfterFiles(serviceYAML("cart", ""), class), diff, exitDenied, "Service/shop/cart"},
 		{"a class alone", beforeAfterFiles("", class), diff, exitDenied, "ALLOWED -> DENIED"},
-		{"a waypoint for workloads", beforeAfterFiles(shopNamespaceYAML(useWaypointLabels)+serviceYAML("cart", "")+cartDeploymentYAML("")+gatewayYAML("waypoint", "istio-waypoint", "istio.io/waypoint-for: workload"), policyYAML("d", waypointTargetRef+denyAllSpec)), diff, exitDenied, "Workload/shop/cart"},
-		{"the other pods of a namespace", beforeAfterFiles(policyYAML("open", cartSelector+", rules: [{}]"), policyYAML("nothing", "")), diff, exitDenied, "--for 'Workload/shop/*'"},
-		{"a route", beforeAfterFiles(guarded+gatewayYAML("in", "istio", ""), rewriteRouteYAML("name: in", "/public", "/admin")), diff, exitDenied, "GET /public"},
+		{
+			"a waypoint for workloads", beforeAfterFiles(shopNamespaceYAML(useWaypointLabels)+serviceYAML("cart", "")+
+				cartDeploymentYAML("")+gatewayYAML("waypoint", "istio-waypoint", "istio.io/waypoint-for: workload"),
+				policyYAML("d", waypointTargetRef+denyAllSpec)), diff, exitDenied, "Workload/shop/cart",
+		},
+		{
+			"the other pods of a namespace", beforeAfterFiles(policyYAML("open", cartSelector+", rules: [{}]"),
+				policyYAML("nothing", "")), diff, exitDenied, "--for 'Workload/shop/*'",
+		},
+		{
+			"a route", beforeAfterFiles(guarded+gatewayYAML("in", "istio", ""),
+				rewriteRouteYAML("name: in", "/public", "/admin")), diff, exitDenied, "GET /public",
+		},
 		{"a route of the classic gateway", beforeAfterFiles(guarded, classic), diff, exitDenied, "GET /open/admin"},
 	})
 }
@@ -145,28 +211,84 @@ func TestDiffDetectsIndirectChanges(t *testing.T) {
 // What is warned of is so, and what is meant is not warned of.
 func TestLintFindingsAreAccurate(t *testing.T) {
 	const lint = "lint m.yaml"
-	whole := shopNamespaceYAML(useWaypointLabels) + serviceYAML("cart", "") + cartDeploymentYAML("") + gatewayYAML("waypoint", "istio-waypoint", "")
+	whole := shopNamespaceYAML(useWaypointLabels) + serviceYAML("cart", "") + cartDeploymentYAML("") +
+		gatewayYAML("waypoint", "istio-waypoint", "")
 	client := "{from: [{source: {principals: [" + frontPrincipal + "]}}]}"
 	paths := func(action, path string) map[string]string {
-		return meshFiles(policyYAML("p", cartTargetRef+", action: "+action+", rules: [{to: [{operation: {paths: ['"+path+"']}}]}]"))
+		return meshFiles(policyYAML("p",
+			cartTargetRef+", action: "+action+", rules: [{to: [{operation: {paths: ['"+path+"']}}]}]"))
 	}
 	runCommandCases(t, []commandCase{
-		{"tokens at a ztunnel", meshFiles(whole, requestAuthnYAML(cartSelector)), lint, exitDenied, "RequestAuthentication shop/tokens spec.selector [l7-at-ztunnel]"},
-		{"tokens for no pod", meshFiles(whole, requestAuthnYAML("selector: {matchLabels: {app: carts}}")), lint, exitDenied, "[selects-nothing]"},
-		{"tokens without a waypoint", meshFiles(shopNamespaceYAML(ambientLabel), serviceYAML("cart", ""), gatewayYAML("waypoint", "istio-waypoint", ""), requestAuthnYAML(cartTargetRef)), lint, exitDenied, "[target-without-waypoint]"},
-		{"a provider of the mesh, and another", meshFiles(policyYAML("istio-system/a", "action: CUSTOM, provider: {name: a}, rules: [{}]"), policyYAML("b", "action: CUSTOM, provider: {name: b}, rules: [{}]")), lint, exitDenied, "[custom-providers]"},
-		{"another trust domain, without pods", meshFiles("trustDomain: corp.example\n", shopNamespaceYAML(ambientLabel), policyYAML("p", cartSelector+", rules: ["+client+"]")), lint, exitDenied, "[foreign-domain-at-ztunnel]"},
-		{"a Service of another repository", meshFiles(serviceYAML("billing", ""), policyYAML("p", cartTargetRef+", rules: ["+client+"]")), lint, exitOK, "0 errors, 0 warnings, 0 notes"},
-		{"a slip in its name", meshFiles(serviceYAML("carts", ""), policyYAML("p", cartTargetRef+", rules: ["+client+"]")), lint, exitDenied, "[target-missing]"},
-		{"the pods of a Gateway", meshFiles(whole, gatewayYAML("in", "istio", "team: a"), policyYAML("p", "selector: {matchLabels: {team: a}}")), lint, exitOK, "!selects-nothing"},
-		{"a name that says who else is denied", meshFiles(policyYAML("deny-all-but-front", cartTargetRef+", rules: ["+client+"]")), lint, exitOK, "!name-says-deny"},
-		{"metrics beside a client", meshFiles(policyYAML("p", cartSelector+", rules: ["+client+", {to: [{operation: {ports: ['15020']}}]}]")), lint, exitOK, "!rules-or-trap"},
-		{"an exception that a rule takes up", meshFiles(policyYAML("p", cartTargetRef+", rules: [{to: [{operation: {notMethods: [PUT]}}]}, {from: [{source: {namespaces: [web]}}], to: [{operation: {methods: [PUT]}}]}]")), lint, exitOK, "!only-exceptions"},
-		{"addresses that a gateway tells", meshFiles(policyYAML("p", cartTargetRef+", rules: [{from: [{source: {principals: ["+frontPrincipal+"], remoteIpBlocks: [192.0.2.0/24]}}]}]")), lint, exitOK, "!forwarded-address"},
-		{"hosts at a gateway", meshFiles(policyYAML("p", "selector: {matchLabels: {istio: ingressgateway}}, rules: [{to: [{operation: {hosts: [shop.example]}}]}]")), lint, exitOK, "!warning:"},
+		{
+			"tokens at a ztunnel", meshFiles(whole, requestAuthnYAML(cartSelector)), lint, exitDenied,
+			"RequestAuthentication shop/tokens spec.selector [l7-at-ztunnel]",
+		},
+		{
+			"tokens for no pod", meshFiles(whole, requestAuthnYAML("selector: {matchLabels: {app: carts}}")), lint,
+			exitDenied, "[selects-nothing]",
+		},
+		{
+			"tokens without a waypoint", meshFiles(shopNamespaceYAML(ambientLabel), serviceYAML("cart", ""),
+				gatewayYAML("waypoint", "istio-waypoint", ""), requestAuthnYAML(cartTargetRef)), lint, exitDenied,
+			"[target-without-waypoint]",
+		},
+		{
+			"a provider of the mesh, and another", meshFiles(policyYAML("istio-system/a",
+				"action: CUSTOM, provider: {name: a}, rules: [{}]"),
+				policyYAML("b", "action: CUSTOM, provider: {name: b}, rules: [{}]")), lint, exitDenied,
+			"[custom-providers]",
+		},
+		{
+			"another trust domain, without pods", meshFiles("trustDomain: corp.example\n",
+				shopNamespaceYAML(ambientLabel), policyYAML("p", cartSelector+", rules: ["+client+"]")), lint,
+			exitDenied, "[foreign-domain-at-ztunnel]",
+		},
+		{
+			"a Service of another repository", meshFiles(serviceYAML("billing", ""),
+				policyYAML("p", cartTargetRef+", rules: ["+client+"]")), lint, exitOK, "0 errors, 0 warnings, 0 notes",
+		},
+		{
+			"a slip in its name", meshFiles(serviceYAML("carts", ""),
+				policyYAML("p", cartTargetRef+", rules: ["+client+"]")), lint, exitDenied, "[target-missing]",
+		},
+		{
+			"the pods of a Gateway", meshFiles(whole, gatewayYAML("in", "istio", "team: a"),
+				policyYAML("p", "selector: {matchLabels: {team: a}}")), lint, exitOK, "!selects-nothing",
+		},
+		{
+			"a name that says who else is denied", meshFiles(policyYAML("deny-all-but-front",
+				cartTargetRef+", rules: ["+client+"]")), lint, exitOK, "!name-says-deny",
+		},
+		{
+			"metrics beside a client", meshFiles(policyYAML("p",
+				cartSelector+", rules: ["+client+", {to: [{operation: {ports: ['15020']}}]}]")), lint, exitOK,
+			"!rules-or-trap",
+		},
+		{
+			"an exception that a rule takes up", meshFiles(policyYAML("p",
+				cartTargetRef+
+					", rules: [{to: [{operation: {notMethods: [PUT]}}]}, {from: [{source: {namespaces: [web]}}], "+
+					"to: [{operation: {methods: [PUT]}}]}]")), lint, exitOK, "!only-exceptions",
+		},
+		{
+			"addresses that a gateway tells", meshFiles(policyYAML("p",
+				cartTargetRef+", rules: [{from: [{source: {principals: ["+frontPrincipal+
+					"], remoteIpBlocks: [192.0.2.0/24]}}]}]")), lint, exitOK, "!forwarded-address",
+		},
+		{
+			"hosts at a gateway", meshFiles(policyYAML("p",
+				"selector: {matchLabels: {istio: ingressgateway}}, rules: [{to: [{operation: {hosts: "+
+					"[shop.example]}}]}]")), lint, exitOK, "!warning:",
+		},
 		{"no fix locks out all queries", paths("DENY", "/search?debug=1"), lint, exitDenied, "!fix:"},
 		{"no fix lets in words for numbers", paths("ALLOW", "/users/[0-9]+"), lint, exitDenied, "!fix:"},
-		{"no fix lets in longer names", paths("ALLOW", "/api(/.*)?"), lint, exitDenied, "fix: replace with /api and /api/*"},
-		{"files by their place in the repository", paths("ALLOW", "api"), "lint $PWD -o github", exitDenied, "file=m.yaml,"},
+		{
+			"no fix lets in longer names", paths("ALLOW", "/api(/.*)?"), lint, exitDenied,
+			"fix: replace with /api and /api/*",
+		},
+		{
+			"files by their place in the repository", paths("ALLOW", "api"), "lint $PWD -o github",
+			exitDenied, "file=m.yaml,",
+		},
 	})
 }

@@ -74,8 +74,10 @@ error.`,
 		},
 	}
 	in.register(c)
-	c.Flags().Lookup("namespace").Usage = "namespace to migrate, and the namespace for resources that do not specify one"
-	c.Flags().StringVar(&waypoint, "waypoint", "waypoint", "name of the waypoint's Gateway, which is generated unless the input has it")
+	c.Flags().Lookup(
+		"namespace").Usage = "namespace to migrate, and the namespace for resources that do not specify one"
+	c.Flags().StringVar(&waypoint, "waypoint", "waypoint",
+		"name of the waypoint's Gateway, which is generated unless the input has it")
 	c.Flags().StringVar(&directory, "output-dir", "", `directory for the new manifests (default "NAMESPACE-migration")`)
 	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text or json")
 	complete.Values(c, "output", "text", "json")
@@ -103,7 +105,8 @@ func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrat
 		return nil, err
 	}
 	if !set.HasKind("Service", in.namespace) {
-		return nil, fmt.Errorf("the input has no Service in namespace %s; add the Services, or choose a namespace with -n", in.namespace)
+		return nil, fmt.Errorf(
+			"the input has no Service in namespace %s; add the Services, or choose a namespace with -n", in.namespace)
 	}
 	var invalid []error
 	for i := range set.Policies {
@@ -120,11 +123,13 @@ func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrat
 func requireCompleteInput(set *manifest.Set) error {
 	switch {
 	case skippedInputForMesh(set).affectsResult():
-		return fmt.Errorf("the result depends on skipped input: %s; pass the rendered manifests instead", skippedInputForMesh(set).fileList())
+		return fmt.Errorf("the result depends on skipped input: %s; pass the rendered manifests instead",
+			skippedInputForMesh(set).fileList())
 	case len(set.InvalidObjects) > 0:
 		return fmt.Errorf("an invalid resource was skipped: %w", set.InvalidObjects[0])
 	case len(set.UnbuiltKustomizations) > 0:
-		return fmt.Errorf("%s was read without its kustomization; pass the output of kubectl kustomize instead", set.UnbuiltKustomizations[0])
+		return fmt.Errorf("%s was read without its kustomization; pass the output of kubectl kustomize instead",
+			set.UnbuiltKustomizations[0])
 	}
 	return nil
 }
@@ -186,10 +191,13 @@ func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep
 	}
 	if len(plan.Services) > 0 {
 		args := append([]string{"label", "-n", namespace, "--overwrite", "service"}, plan.Services...)
-		add("Send the Services' traffic through the waypoint.", kubectl(append(args, "istio.io/use-waypoint="+plan.Waypoint)...))
+		add("Send the Services' traffic through the waypoint.",
+			kubectl(append(args, "istio.io/use-waypoint="+plan.Waypoint)...))
 	}
-	add("Move the pods to ambient mode. Also remove any sidecar.istio.io/inject or istio.io/rev label from their templates.",
-		kubectl("label", "--overwrite", "namespace", namespace, "istio.io/dataplane-mode=ambient", "istio-injection-", "istio.io/rev-"),
+	add("Move the pods to ambient mode. Also remove any sidecar.istio.io/inject or istio.io/rev label from "+
+		"their templates.",
+		kubectl("label", "--overwrite", "namespace", namespace, "istio.io/dataplane-mode=ambient", "istio-injection-",
+			"istio.io/rev-"),
 		kubectl("rollout", "restart", "-n", namespace, "deployment,statefulset,daemonset"))
 	if len(plan.Replaced) > 0 {
 		args := []string{"delete", "-n", namespace}

@@ -50,13 +50,18 @@ func TestMigrate(t *testing.T) {
 		mesh, want string
 		code       int
 	}{
-		"L4 rules":        {sidecarService + sidecarDeployment + byNamespace, "No decision changes.", 0},
-		"DENY by path":    {sidecarService + sidecarDeployment + byPath, "3-deny-direct-access.yaml", 1},
-		"no workload":     {sidecarService + byNamespace, "direct requests to its pods were not compared", 1},
-		"headless":        {strings.Replace(sidecarService, "spec: {", "spec: {clusterIP: None, ", 1) + sidecarDeployment + byPath, "it is headless", 1},
-		"no Service":      {sidecarDeployment + byNamespace, "no Service in namespace shop", 2},
-		"no policy":       {sidecarService + sidecarDeployment, "no AuthorizationPolicy", 2},
-		"invalid address": {sidecarService + sidecarPolicy("DENY", "{from: [{source: {ipBlocks: [web]}}]}"), "ipBlocks", 2},
+		"L4 rules":     {sidecarService + sidecarDeployment + byNamespace, "No decision changes.", 0},
+		"DENY by path": {sidecarService + sidecarDeployment + byPath, "3-deny-direct-access.yaml", 1},
+		"no workload":  {sidecarService + byNamespace, "direct requests to its pods were not compared", 1},
+		"headless": {
+			strings.Replace(sidecarService, "spec: {", "spec: {clusterIP: None, ", 1) + sidecarDeployment + byPath,
+			"it is headless", 1,
+		},
+		"no Service": {sidecarDeployment + byNamespace, "no Service in namespace shop", 2},
+		"no policy":  {sidecarService + sidecarDeployment, "no AuthorizationPolicy", 2},
+		"invalid address": {
+			sidecarService + sidecarPolicy("DENY", "{from: [{source: {ipBlocks: [web]}}]}"), "ipBlocks", 2,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "out")
@@ -72,11 +77,13 @@ func TestMigrate(t *testing.T) {
 }
 
 func TestMigrateKeepsEditedFiles(t *testing.T) {
-	mesh, dir := sidecarService+sidecarDeployment+sidecarPolicy("ALLOW", "{to: [{operation: {methods: [GET]}}]}"), t.TempDir()
+	mesh, dir := sidecarService+sidecarDeployment+sidecarPolicy("ALLOW", "{to: [{operation: {methods: [GET]}}]}"),
+		t.TempDir()
 	runMigrate(t, mesh, dir)
 	out, code := runMigrate(t, mesh, dir, "-o", "json") // Unchanged files are no obstacle.
 	var report struct{ Differences, Steps []any }
-	if err := json.Unmarshal([]byte(out), &report); err != nil || code != 1 || len(report.Differences) != 1 || len(report.Steps) != 5 {
+	if err := json.Unmarshal([]byte(out), &report); err != nil || code != 1 || len(report.Differences) != 1 ||
+		len(report.Steps) != 5 {
 		t.Fatalf("exit code %d, error %v:\n%s", code, err, out)
 	}
 	file := filepath.Join(dir, "2-ztunnel.yaml")

@@ -46,13 +46,15 @@ warns that its result may be incomplete.`,
 			case len(history.Warnings) > 0:
 				return errors.New("the list of calls may be incomplete")
 			case len(history.Calls) == 0:
-				return fmt.Errorf("no calls to namespace %s were found; check that Prometheus scrapes the waypoints and ztunnels", strings.Join(namespaces, ", "))
+				return fmt.Errorf("no calls to namespace %s were found; check that Prometheus scrapes the "+
+					"waypoints and ztunnels", strings.Join(namespaces, ", "))
 			}
 			return nil
 		},
 	}
 	server.register(c)
-	c.Flags().StringSliceVarP(&namespaces, "namespace", "n", nil, "namespace of the Services that were called (required, repeatable)")
+	c.Flags().StringSliceVarP(&namespaces, "namespace", "n", nil,
+		"namespace of the Services that were called (required, repeatable)")
 	c.Flags().Var(&since, "since", "how far back to read, such as 36h or 4w")
 	return c
 }

@@ -44,7 +44,8 @@ func TestPrometheusCredentialsAndWarnings(t *testing.T) {
 	server.StartTLS()
 	defer server.Close()
 	url := "--prometheus=" + server.URL + "/prom/"
-	ca := "--ca-file=" + tempFile(t, "ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	ca := "--ca-file=" + tempFile(t, "ca.pem",
+		string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
 	expectAuthz(t, 2, "unknown authority", "observe", "-n", "shop", url)
 	expectAuthz(t, 2, "status 401", "observe", "-n", "shop", url, ca)
 	expectAuthz(t, 2, "more than 36000 steps", "observe", "-n", "shop", url, "--since", "10y")
@@ -64,11 +65,14 @@ func TestSuggestReadsObservedCalls(t *testing.T) {
 	want := expectAuthz(t, 0, "7 requests from 1 client", "suggest", tempFile(t, "calls.jsonl", window+call))
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(window+call, ""), "\x00") + "\x00"
 	indented := strings.NewReplacer("{", "{\n  ", `,"`, ",\n  \"", "}", "\n}").Replace(window + call)
-	for _, text := range []string{call, "\ufeff" + window + call, strings.ReplaceAll(window+call, "\n", "\r\n"), indented, utf16} {
+	for _, text := range []string{
+		call, "\ufeff" + window + call, strings.ReplaceAll(window+call, "\n", "\r\n"), indented, utf16,
+	} {
 		expectAuthz(t, 0, want, "suggest", tempFile(t, "calls.jsonl", text))
 	}
 	expectAuthz(t, 2, "no calls were observed", "suggest", tempFile(t, "calls.jsonl", window))
-	expectAuthz(t, 2, `unsupported format "gowaypoint.calls/v2"`, "suggest", tempFile(t, "calls.jsonl", call+strings.Replace(call, "v1", "v2", 1)))
+	expectAuthz(t, 2, `unsupported format "gowaypoint.calls/v2"`, "suggest",
+		tempFile(t, "calls.jsonl", call+strings.Replace(call, "v1", "v2", 1)))
 }
 
 func TestSuggestKeepsPortsAndProtectsPods(t *testing.T) {
@@ -100,7 +104,8 @@ status: {phase: Succeeded, podIP: 10.244.1.1}
 ---
 ` + sidecarDeployment
 	line := func(method string) string {
-		return `{"method":"` + method + `","path":"/cart","upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local","downstream_remote_address":"10.244.1.1:4000"}` + "\n"
+		return `{"method":"` + method +
+			`","path":"/cart","upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local","downstream_remote_address":"10.244.1.1:4000"}` + "\n"
 	}
 	log := tempFile(t, "access.log", strings.Repeat(line("GET"), 50)+line("POST"))
 	for waypoint, direct := range map[string]int{"waypoint": 1, "none": 0} {
@@ -108,7 +113,8 @@ status: {phase: Succeeded, podIP: 10.244.1.1}
 		policies := tempFile(t, "policies.yaml", expectAuthz(t, 0, "", "suggest", "-f", input, log))
 		check := func(code int, target, port, client string) {
 			t.Helper()
-			expectAuthz(t, code, "", "check", "-f", input, "-f", policies, "--for", target, "--port", port, "--method", "POST", "--path", "/cart", "--source", "cluster.local/ns/shop/sa/"+client)
+			expectAuthz(t, code, "", "check", "-f", input, "-f", policies, "--for", target, "--port", port, "--method",
+				"POST", "--path", "/cart", "--source", "cluster.local/ns/shop/sa/"+client)
 		}
 		check(0, "Service/shop/cart", "80", "front")
 		check(1, "Service/shop/cart", "81", "front")

@@ -23,7 +23,8 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 		if err != nil {
 			continue
 		}
-		if r, err := q.Request(o); err == nil && r.Path != out.Request.Path && q.warnIfDenied(out, r, "with pathNormalization "+mode+" it would be denied") {
+		if r, err := q.Request(o); err == nil && r.Path != out.Request.Path &&
+			q.warnIfDenied(out, r, "with pathNormalization "+mode+" it would be denied") {
 			return
 		}
 	}
@@ -33,7 +34,8 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 	other := *q
 	other.Path = lenientPath(out.Request.Path)
 	if r, err := other.Request(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
-		q.warnIfDenied(out, r, "no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
+		q.warnIfDenied(out, r,
+			"no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
 	}
 }
 
@@ -47,7 +49,8 @@ func (q *checkRun) warnIfDenied(out *checkResult, r *authz.Request, advice strin
 	if d.Policy != "" {
 		matchText = "which matches " + q.evalCtx.newPolicyRef(d.Policy, d.Source, actionName(d.Action)).String()
 	}
-	out.Warnings = append(out.Warnings, fmt.Sprintf("a backend may interpret the path %q as %q, %s; %s", out.Request.Path, r.Path, matchText, advice))
+	out.Warnings = append(out.Warnings,
+		fmt.Sprintf("a backend may interpret the path %q as %q, %s; %s", out.Request.Path, r.Path, matchText, advice))
 	return true
 }
 

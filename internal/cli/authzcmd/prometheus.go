@@ -35,15 +35,19 @@ func (p *prometheusFlags) register(c *cobra.Command) {
 	// Fifteen minutes cover many scrapes, and a restart of Prometheus is not a gap.
 	p.step = model.Duration(15 * time.Minute)
 	f := c.Flags()
-	f.StringVar(&p.url, "prometheus", "", "URL of a Prometheus-compatible server, such as http://localhost:9090 (required)")
+	f.StringVar(&p.url, "prometheus", "",
+		"URL of a Prometheus-compatible server, such as http://localhost:9090 (required)")
 	f.StringVar(&p.tokenFile, "bearer-token-file", "", "file with a bearer token for the server")
-	f.StringVar(&p.caFile, "ca-file", "", "PEM file with the CA certificates that verify the server (default: the system's)")
+	f.StringVar(&p.caFile, "ca-file", "",
+		"PEM file with the CA certificates that verify the server (default: the system's)")
 	f.Var(&p.step, "step", "query resolution; an interval of this length without samples counts as a gap in the "+
 		"metrics")
 }
 
 // read returns the history of the namespaces and shows its progress.
-func (p *prometheusFlags) readHistory(cmd *cobra.Command, namespaces []string, since model.Duration) (*observe.History, error) {
+func (p *prometheusFlags) readHistory(
+	cmd *cobra.Command, namespaces []string, since model.Duration,
+) (*observe.History, error) {
 	server, err := p.newClient()
 	if err != nil {
 		return nil, err
@@ -75,7 +79,8 @@ func (p *prometheusFlags) newClient() (*observe.Prometheus, error) {
 		if err != nil {
 			return nil, fmt.Errorf("--bearer-token-file: %w", err)
 		}
-		if server.Token = strings.TrimSpace(string(text)); server.Token == "" || strings.ContainsAny(server.Token, " \r\n") {
+		if server.Token = strings.TrimSpace(string(text)); server.Token == "" ||
+			strings.ContainsAny(server.Token, " \r\n") {
 			return nil, fmt.Errorf("--bearer-token-file: %s must contain only the token", p.tokenFile)
 		}
 	}

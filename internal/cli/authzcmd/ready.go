@@ -68,7 +68,8 @@ func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 	case r.stableFor < r.prometheus.step:
 		return fmt.Errorf("--stable-for must be at least one --step (%s)", r.prometheus.step)
 	case r.since < r.stableFor+r.prometheus.step:
-		return errors.New("--since must exceed --stable-for by at least one --step, so that new callers can be recognized")
+		return errors.New(
+			"--since must exceed --stable-for by at least one --step, so that new callers can be recognized")
 	}
 	if r.target != "" {
 		o, err := manifest.ParseObjectIn(r.target, r.namespace)
@@ -88,7 +89,8 @@ func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 	check := observe.Check{Policies: policies, StableFor: time.Duration(r.stableFor), IgnoreCronJobs: r.ignoreCronJobs}
 	results, unprotected := check.Run(history)
 	if r.target != "" {
-		results, unprotected = slices.DeleteFunc(results, func(x observe.Result) bool { return x.Target != r.target }), nil
+		results, unprotected = slices.DeleteFunc(results, func(x observe.Result) bool { return x.Target != r.target }),
+			nil
 	}
 	if len(results) == 0 {
 		return fmt.Errorf("no policy in the input applies to %s", cmp.Or(r.target, "any Service"))
@@ -99,7 +101,9 @@ func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 		notes = append(notes, "No policy applies to "+strings.Join(unprotected, ", ")+".")
 	}
 	if r.output == "json" {
-		err = writeJSON(cmd, map[string]any{"services": results, "unprotected": append([]string{}, unprotected...), "notes": notes})
+		err = writeJSON(cmd, map[string]any{
+			"services": results, "unprotected": append([]string{}, unprotected...), "notes": notes,
+		})
 	} else {
 		writeReadiness(cmd.OutOrStdout(), results, notes)
 	}
@@ -138,7 +142,8 @@ func (r *readyRun) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, error) {
 
 func writeReadiness(w io.Writer, results []observe.Result, notes []string) {
 	for _, result := range results {
-		fmt.Fprintf(w, "%-11s  %s (allowed callers: %d)\n", result.Status, quoteIfUnprintable(result.Target), result.Callers)
+		fmt.Fprintf(w, "%-11s  %s (allowed callers: %d)\n", result.Status,
+			quoteIfUnprintable(result.Target), result.Callers)
 		for _, reason := range result.Reasons {
 			fmt.Fprintf(w, "             %s\n", quoteIfUnprintable(reason.Message))
 		}

@@ -113,7 +113,10 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 	out := replayResult{Report: &traffic.Report{}, NotDecided: map[string]int{}}
 	var enforced *traffic.Replayer
 	if set := after.Set.WithDryRunsEnforced(); set != nil {
-		enforced = &traffic.Replayer{Set: set, TargetOptions: after.TargetOptions, DefaultPodMode: after.DefaultPodMode, PathOptions: after.PathOptions}
+		enforced = &traffic.Replayer{
+			Set: set, TargetOptions: after.TargetOptions, DefaultPodMode: after.DefaultPodMode,
+			PathOptions: after.PathOptions,
+		}
 		out.DryRun = &traffic.Report{Groups: []*traffic.Group{}}
 	}
 	others := 0
@@ -174,7 +177,8 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 	}
 	out.Lines, out.UnparsedLines, out.Notes = stats.Lines, stats.UnparsedLines, after.Notes
 	if others > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.For, others))
+		out.Notes = append(out.Notes,
+			fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.For, others))
 	}
 	if r.output == "json" {
 		if err := writeJSON(cmd, out); err != nil {
@@ -248,7 +252,9 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 	}
 	if !compared && r.Allowed > 0 {
 		fmt.Fprintln(w, "\nAllowed by")
-		by := slices.SortedFunc(maps.Keys(r.AllowedBy), func(a, b string) int { return cmp.Or(cmp.Compare(r.AllowedBy[b], r.AllowedBy[a]), cmp.Compare(a, b)) })
+		by := slices.SortedFunc(maps.Keys(r.AllowedBy), func(a, b string) int {
+			return cmp.Or(cmp.Compare(r.AllowedBy[b], r.AllowedBy[a]), cmp.Compare(a, b))
+		})
 		for _, rule := range by[:min(len(by), maxGroupsShown)] {
 			fmt.Fprintf(w, "%6d  %s\n", r.AllowedBy[rule], cmp.Or(rule, "default: no DENY policy matches, and there "+
 				"is no ALLOW policy"))

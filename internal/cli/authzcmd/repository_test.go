@@ -27,9 +27,19 @@ func TestInvalidUnrelatedResourcesAreSkipped(t *testing.T) {
 		{"they are left out", broken, "check .", exitDenied, "shop/d"},
 		{"but not for who asks about them", broken, "check . --for Service/shop/billing", exitError, ""},
 		{"nor if they are named", broken, "check m.yaml typo.yaml", exitError, ""},
-		{"a Service of a policy", mergeFiles(good, map[string]string{"s.yaml": serviceYAML("cart", "typo: 1, ")}), "check .", exitError, ""},
-		{"a waypoint", mergeFiles(good, map[string]string{"w.yaml": gatewayYAML("waypoint", "istio-waypoint, typo: 1", "")}), "check .", exitError, ""},
-		{"a policy", mergeFiles(good, map[string]string{"p.yaml": policyYAML("p", "typo: 1")}), "check .", exitError, ""},
+		{
+			"a Service of a policy", mergeFiles(good, map[string]string{"s.yaml": serviceYAML("cart", "typo: 1, ")}),
+			"check .", exitError, "",
+		},
+		{
+			"a waypoint", mergeFiles(good, map[string]string{
+				"w.yaml": gatewayYAML("waypoint", "istio-waypoint, typo: 1", ""),
+			}), "check .", exitError, "",
+		},
+		{
+			"a policy", mergeFiles(good, map[string]string{"p.yaml": policyYAML("p", "typo: 1")}),
+			"check .", exitError, "",
+		},
 	})
 }
 
@@ -38,21 +48,31 @@ func TestKustomizeOverlays(t *testing.T) {
 	repository := func(root, patches string) map[string]string {
 		return map[string]string{
 			root + "/base/kustomization.yaml": "resources: [p.yaml]\n",
-			root + "/base/p.yaml":             policyYAML("p", cartTargetRef+", rules: [{to: [{operation: {paths: [/a]}}]}]"),
+			root + "/base/p.yaml": policyYAML("p",
+				cartTargetRef+", rules: [{to: [{operation: {paths: [/a]}}]}]"),
 			root + "/prod/kustomization.yaml": "resources: [../base]\nnamePrefix: prod-\n" + patches,
 		}
 	}
-	merged := mergeFiles(repository("b", "patches: [{path: wider.yaml}]\n"), map[string]string{"b/prod/wider.yaml": policyYAML("p", "rules: [{to: [{operation: {paths: [/b, c]}}]}]")})
-	inline := repository("b", "patches:\n- target: {kind: AuthorizationPolicy}\n  patch: '- {op: add, path: /spec/rules/0/to/0/operation/paths/-, value: c}'\n")
+	merged := mergeFiles(repository("b", "patches: [{path: wider.yaml}]\n"), map[string]string{
+		"b/prod/wider.yaml": policyYAML("p", "rules: [{to: [{operation: {paths: [/b, c]}}]}]"),
+	})
+	inline := repository("b",
+		"patches:\n- target: {kind: AuthorizationPolicy}\n  patch: '- {op: add, path: "+
+			"/spec/rules/0/to/0/operation/paths/-, value: c}'\n")
 	runCommandCases(t, []commandCase{
 		{"chosen by its folder", merged, "check b --variant prod --path /b", exitOK, "ALLOW: policy shop/prod-p"},
 		{"lint looks at it", merged, "lint b", exitDenied, "b/prod/wider.yaml:5: error"},
 		{"a patch in the kustomization", inline, "lint b/prod", exitDenied, "b/prod/kustomization.yaml:4: error"},
-		{"a patch that is added", mergeFiles(merged, repository("a", "")), "diff a b", exitDenied, "with prod:\nService/shop/cart, HTTP\n  DENIED -> ALLOWED  GET /b from a client without an identity\n" +
-			"    before: no ALLOW policy matches\n    after:  shop/prod-p rules[0]"},
-		{"… and chosen", mergeFiles(merged, repository("a", "")), "diff a b --variant prod", exitDenied, "shop/prod-p was changed"},
+		{"a patch that is added", mergeFiles(merged, repository("a", "")), "diff a b", exitDenied,
+			"with prod:\nService/shop/cart, HTTP\n  DENIED -> ALLOWED  GET /b from a client without an identity\n" +
+				"    before: no ALLOW policy matches\n    after:  shop/prod-p rules[0]"},
+		{
+			"… and chosen", mergeFiles(merged, repository("a", "")), "diff a b --variant prod", exitDenied,
+			"shop/prod-p was changed",
+		},
 		{"one name in two namespaces", map[string]string{
-			"kustomization.yaml": "resources: [a.yaml, b.yaml]\nnamePrefix: x-\n", "a.yaml": policyYAML("web/p", ""), "b.yaml": policyYAML("p", "rules: [{to: [{operation: {paths: [c]}}]}]"),
+			"kustomization.yaml": "resources: [a.yaml, b.yaml]\nnamePrefix: x-\n", "a.yaml": policyYAML("web/p", ""),
+			"b.yaml": policyYAML("p", "rules: [{to: [{operation: {paths: [c]}}]}]"),
 		}, "lint .", exitDenied, "b.yaml:5: error"},
 	})
 }

@@ -79,7 +79,8 @@ func (r *requestFlags) parseRequest(c *cobra.Command, tcp bool) error {
 	if tcp {
 		for _, flag := range httpFlags {
 			if c.Flags().Changed(flag) {
-				errs = append(errs, fmt.Errorf("--%s cannot be used with --tcp because it applies only to HTTP requests", flag))
+				errs = append(errs,
+					fmt.Errorf("--%s cannot be used with --tcp because it applies only to HTTP requests", flag))
 			}
 		}
 	}
@@ -89,7 +90,8 @@ func (r *requestFlags) parseRequest(c *cobra.Command, tcp bool) error {
 // pathProblem says what is wrong with a path without a slash at its start, and what was probably meant.
 func invalidPathError(path string) error {
 	if u, err := url.Parse(path); err == nil && u.Host != "" {
-		return fmt.Errorf("invalid --path %q: must not be a full URL; use --host %s --path %s", path, u.Host, cmp.Or(u.RequestURI(), "/"))
+		return fmt.Errorf("invalid --path %q: must not be a full URL; use --host %s --path %s", path, u.Host,
+			cmp.Or(u.RequestURI(), "/"))
 	}
 	return fmt.Errorf("invalid --path %q: must start with a slash; use --path /%s", path, path)
 }

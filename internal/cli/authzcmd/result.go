@@ -188,7 +188,10 @@ func (s *evalContext) newPolicyRef(name string, source authz.Source, action stri
 	if source.IsZero() {
 		return &policyRef{Action: action, Name: name}
 	}
-	p := &policyRef{Action: action, Namespace: source.Namespace, Name: source.Name, Rule: fmt.Sprintf("rules[%d]", source.Rule), Provider: source.Provider}
+	p := &policyRef{
+		Action: action, Namespace: source.Namespace, Name: source.Name, Rule: fmt.Sprintf("rules[%d]", source.Rule),
+		Provider: source.Provider,
+	}
 	if object := s.set.Policy(source.Namespace, source.Name); object != nil {
 		field := "spec." + p.Rule
 		if len(object.Spec.GetRules()) == 0 {
@@ -226,8 +229,12 @@ func (s *evalContext) matchReasons(source authz.Source, list []authz.Reason) []m
 			out = append(out, matchReason{AnyOf: any})
 			continue
 		}
-		one := matchReason{Attribute: reasontext.AttributeName(r.Attribute), Wanted: reasontext.FormatExpected(r.Attribute, r.Wanted), Got: reasontext.FormatActual(r.Attribute, r.Got)}
-		if object := s.set.Policy(source.Namespace, source.Name); object != nil && source.Rule < len(object.Spec.GetRules()) {
+		one := matchReason{
+			Attribute: reasontext.AttributeName(r.Attribute), Wanted: reasontext.FormatExpected(r.Attribute, r.Wanted),
+			Got: reasontext.FormatActual(r.Attribute, r.Got),
+		}
+		if object := s.set.Policy(source.Namespace, source.Name); object != nil &&
+			source.Rule < len(object.Spec.GetRules()) {
 			one.Fields = fieldsForReason(object.Spec.GetRules()[source.Rule], one.Attribute, one.Wanted)
 			if len(one.Fields) > 0 {
 				one.Line = object.PlaceOf(fmt.Sprintf("spec.rules[%d].%s", source.Rule, one.Fields[0])).Line

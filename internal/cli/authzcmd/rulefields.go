@@ -92,7 +92,9 @@ func conditionAttributes(key string) []string {
 		return strings.ReplaceAll(strings.TrimSuffix(s, "]"), "][", "."), ok
 	}
 	if name, ok := inner("request.headers"); ok {
-		return []string{reasontext.AttributeName("header " + name), reasontext.AttributeName("header " + strings.ToLower(name))}
+		return []string{
+			reasontext.AttributeName("header " + name), reasontext.AttributeName("header " + strings.ToLower(name)),
+		}
 	}
 	if name, ok := inner("request.auth.claims"); ok {
 		return []string{reasontext.AttributeName("metadata envoy.filters.http.jwt_authn payload." + name)}
@@ -114,7 +116,8 @@ func fieldsForReason(r *securityv1beta1.Rule, attribute, wanted string) []string
 		}
 		all = append(all, f.path)
 		if slices.ContainsFunc(f.values, func(v string) bool {
-			return strings.Contains(wanted, strconv.Quote(v)) || strings.Contains(wanted, v) && isAddressAttribute(attribute)
+			return strings.Contains(wanted, strconv.Quote(v)) ||
+				strings.Contains(wanted, v) && isAddressAttribute(attribute)
 		}) {
 			exact = append(exact, f.path)
 		}

@@ -10,8 +10,9 @@ func peerAuthnYAML(name, spec string) string {
 }
 
 func annotatedDeploymentYAML(name, labels, annotations string) string {
-	return objectYAML("apps/v1", "Deployment", name, "", "selector: {}, template: {metadata: {labels: {app: "+name+", "+labels+
-		"}, annotations: {"+annotations+"}}, spec: {serviceAccountName: "+name+", containers: [{name: a}]}}")
+	return objectYAML("apps/v1", "Deployment", name, "",
+		"selector: {}, template: {metadata: {labels: {app: "+name+", "+labels+
+			"}, annotations: {"+annotations+"}}, spec: {serviceAccountName: "+name+", containers: [{name: a}]}}")
 }
 
 func TestSidecarMTLSAndPortExclusions(t *testing.T) {
@@ -26,7 +27,8 @@ func TestSidecarMTLSAndPortExclusions(t *testing.T) {
 	base := shopNamespaceYAML(sidecarInjectionLabel) + serviceYAML("cart", "") + own + web + cart
 	outsider := annotatedDeploymentYAML("web", `sidecar.istio.io/inject: "false"`, "")
 	closed := func(annotation string) map[string]string {
-		return meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""), policyYAML("none", cartSelector), annotatedDeploymentYAML("cart", "", annotations+annotation))
+		return meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""),
+			policyYAML("none", cartSelector), annotatedDeploymentYAML("cart", "", annotations+annotation))
 	}
 	onPort := func(port string) string {
 		return peerAuthnYAML("cart", cartSelector+", portLevelMtls: {"+port+": {mode: DISABLE}}")
@@ -35,24 +37,55 @@ func TestSidecarMTLSAndPortExclusions(t *testing.T) {
 	runCommandCases(t, []commandCase{
 		{"default", meshFiles(base), check, exitOK, "shop/own"},
 		{"STRICT", meshFiles(base, peerAuthnYAML("p", strict)), check, exitOK, "shop/own"},
-		{"DISABLE", meshFiles(base, peerAuthnYAML("p", disable)), check + " -o json", exitDenied, "PeerAuthentication shop/p"},
+		{
+			"DISABLE", meshFiles(base, peerAuthnYAML("p", disable)), check + " -o json", exitDenied,
+			"PeerAuthentication shop/p",
+		},
 		{"DISABLE for the mesh", meshFiles(base, peerAuthnYAML("istio-system/p", disable)), check, exitDenied, "DENY"},
-		{"the namespace overrides it", meshFiles(base, peerAuthnYAML("istio-system/p", disable), peerAuthnYAML("p", strict)), check, exitOK, "ALLOW"},
-		{"UNSET inherits", meshFiles(base, peerAuthnYAML("p", disable), peerAuthnYAML("q", cartSelector)), check, exitDenied, "DENY"},
-		{"competing modes", meshFiles(base, peerAuthnYAML("p", disable), peerAuthnYAML("q", strict)), check, exitError, "if the mTLS mode is DISABLE: DENY"},
+		{
+			"the namespace overrides it", meshFiles(base, peerAuthnYAML("istio-system/p", disable),
+				peerAuthnYAML("p", strict)), check, exitOK, "ALLOW",
+		},
+		{
+			"UNSET inherits", meshFiles(base, peerAuthnYAML("p", disable), peerAuthnYAML("q", cartSelector)), check,
+			exitDenied, "DENY",
+		},
+		{
+			"competing modes", meshFiles(base, peerAuthnYAML("p", disable), peerAuthnYAML("q", strict)), check,
+			exitError, "if the mTLS mode is DISABLE: DENY",
+		},
 		{"DISABLE for the target port", meshFiles(base, onPort("8080")), check, exitDenied, "DENY"},
 		{"DISABLE for another port", meshFiles(base, onPort("80")), check, exitOK, "ALLOW"},
-		{"ztunnel ignores DISABLE", meshFiles(shopNamespaceYAML(ambientLabel), serviceYAML("cart", ""), own, web, cart, peerAuthnYAML("p", disable)), check, exitOK, "ALLOW"},
-		{"STRICT rejects an outsider", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""), outsider, cart, peerAuthnYAML("p", strict)), check, exitDenied, "requires mutual TLS"},
+		{
+			"ztunnel ignores DISABLE", meshFiles(shopNamespaceYAML(ambientLabel), serviceYAML("cart", ""), own, web,
+				cart, peerAuthnYAML("p", disable)), check, exitOK, "ALLOW",
+		},
+		{
+			"STRICT rejects an outsider", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""),
+				outsider, cart, peerAuthnYAML("p", strict)), check, exitDenied, "requires mutual TLS",
+		},
 		{"an excluded port", closed(`excludeInboundPorts: "22, 8080"`), check, exitOK, "ALLOW"},
 		{"another excluded port", closed(`excludeInboundPorts: "80"`), check, exitDenied, "DENY"},
 		{"a port that is not included", closed(`includeInboundPorts: "9090"`), check, exitOK, "ALLOW"},
 		{"an unknown port", closed(`excludeInboundPorts: "22"`), podIP, exitError, "if the port bypasses the sidecar"},
-		{"excluded by the client", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""), own, cart, annotatedDeploymentYAML("web", "", annotations+`excludeOutboundPorts: "80"`)), check, exitDenied, "DENY"},
+		{
+			"excluded by the client", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""), own,
+				cart, annotatedDeploymentYAML("web", "", annotations+`excludeOutboundPorts: "80"`)), check,
+			exitDenied, "DENY",
+		},
 		{"a pod IP", meshFiles(base), podIP, exitDenied, "DENY"},
-		{"a pod IP of a headless Service", meshFiles(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", "clusterIP: None, "), own, web, cart), podIP, exitOK, "ALLOW"},
-		{"diff sees DISABLE", beforeAfterFiles(base, peerAuthnYAML("p", disable)), "diff a.yaml b.yaml", exitDenied, "ALLOWED -> DENIED"},
-		{"diff sees STRICT", beforeAfterFiles(shopNamespaceYAML(sidecarInjectionLabel)+serviceYAML("cart", "")+policyYAML("d", cartSelector+denyAdminSpec)+outsider+cart, peerAuthnYAML("p", strict)),
-			"diff a.yaml b.yaml", exitDenied, "requires mutual TLS"},
+		{
+			"a pod IP of a headless Service", meshFiles(shopNamespaceYAML(sidecarInjectionLabel),
+				serviceYAML("cart", "clusterIP: None, "), own, web, cart), podIP, exitOK, "ALLOW",
+		},
+		{
+			"diff sees DISABLE", beforeAfterFiles(base, peerAuthnYAML("p", disable)), "diff a.yaml b.yaml", exitDenied,
+			"ALLOWED -> DENIED",
+		},
+		{
+			"diff sees STRICT", beforeAfterFiles(shopNamespaceYAML(sidecarInjectionLabel)+serviceYAML("cart", "")+
+				policyYAML("d", cartSelector+denyAdminSpec)+outsider+cart, peerAuthnYAML("p", strict)),
+			"diff a.yaml b.yaml", exitDenied, "requires mutual TLS",
+		},
 	})
 }

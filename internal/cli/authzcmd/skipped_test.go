@@ -36,10 +36,13 @@ func allowGetPolicy() string {
 
 func TestEverySubcommandReportsSkippedInput(t *testing.T) {
 	for name, skipped := range map[string]map[string]string{
-		"variable":       {"p/hidden.yaml": policyWithFluxVariable("cart", "DENY")},
-		"variable in []": {"p/hidden.yaml": policyYAML("hosts", cartTargetRef+", rules: [{to: [{operation: {hosts: [a.${DOMAIN}]}}]}]")},
-		"Helm":           {"p/chart/templates/hidden.yaml": helmPolicy},
-		"Jinja":          {"p/hidden.yaml.j2": helmPolicy},
+		"variable": {"p/hidden.yaml": policyWithFluxVariable("cart", "DENY")},
+		"variable in []": {
+			"p/hidden.yaml": policyYAML("hosts",
+				cartTargetRef+", rules: [{to: [{operation: {hosts: [a.${DOMAIN}]}}]}]"),
+		},
+		"Helm":  {"p/chart/templates/hidden.yaml": helmPolicy},
+		"Jinja": {"p/hidden.yaml.j2": helmPolicy},
 		"Helm values": {"p/hidden.yaml": objectYAML("helm.toolkit.fluxcd.io/v2", "HelmRelease", "app", "",
 			"values: {extraObjects: [{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy}]}")},
 		"patch of a remote base": {
@@ -100,13 +103,31 @@ func TestSkippedInputThatCannotChangeTheDecision(t *testing.T) {
 		return mergeFiles(meshFiles(allowGetPolicy()), map[string]string{"x.yaml": text})
 	}
 	runCommandCases(t, []commandCase{
-		{"another Service", withExtraFile(policyWithFluxVariable("stock", "DENY")), "check . -o json", exitOK, `"affectsResult": false`},
+		{
+			"another Service", withExtraFile(policyWithFluxVariable("stock", "DENY")), "check . -o json", exitOK,
+			`"affectsResult": false`,
+		},
 		{"another namespace", withExtraFile(strings.Replace(helmPolicy, "shop", "web", 1)), "check .", exitOK, "ALLOW"},
-		{"the root namespace", withExtraFile(strings.Replace(helmPolicy, "shop", "istio-system", 1)), "check .", exitError, "x.yaml"},
-		{"a DENY cannot allow", withExtraFile(policyWithFluxVariable("cart", "DENY")), "check . --method PUT", exitDenied, "DENY"},
-		{"an ALLOW can allow", withExtraFile(policyWithFluxVariable("cart", "ALLOW")), "check . --method PUT", exitError, "DEPENDS"},
-		{"a matching DENY stands", withExtraFile(policyWithFluxVariable("cart", "ALLOW") + policyYAML("d", cartTargetRef+denyAllSpec)), "check .", exitDenied, "shop/d"},
-		{"excluded", withExtraFile(policyWithFluxVariable("cart", "DENY")), "check . --exclude x.yaml", exitOK, "ALLOW"},
+		{
+			"the root namespace", withExtraFile(strings.Replace(helmPolicy, "shop", "istio-system", 1)), "check .",
+			exitError, "x.yaml",
+		},
+		{
+			"a DENY cannot allow", withExtraFile(policyWithFluxVariable("cart", "DENY")), "check . --method PUT",
+			exitDenied, "DENY",
+		},
+		{
+			"an ALLOW can allow", withExtraFile(policyWithFluxVariable("cart", "ALLOW")), "check . --method PUT",
+			exitError, "DEPENDS",
+		},
+		{
+			"a matching DENY stands", withExtraFile(policyWithFluxVariable("cart", "ALLOW") +
+				policyYAML("d", cartTargetRef+denyAllSpec)), "check .", exitDenied, "shop/d",
+		},
+		{
+			"excluded", withExtraFile(policyWithFluxVariable("cart", "DENY")), "check . --exclude x.yaml",
+			exitOK, "ALLOW",
+		},
 	})
 }
 
@@ -122,7 +143,8 @@ func TestDiffOfSkippedInput(t *testing.T) {
 	}
 	file := func(name, text string) map[string]string { return map[string]string{name: text} }
 	read := file("read.yaml", allowGetPolicy())
-	deny, allow := file("x.yaml", policyWithFluxVariable("cart", "DENY")), file("x.yaml", policyWithFluxVariable("cart", "ALLOW"))
+	deny, allow := file("x.yaml", policyWithFluxVariable("cart", "DENY")),
+		file("x.yaml", policyWithFluxVariable("cart", "ALLOW"))
 	chart := mergeFiles(read, file("c/templates/p.yaml", helmPolicy))
 	values := func(text string) map[string]string { return file("c/values.yaml", text) }
 	domain := func(name string) map[string]string {
@@ -133,13 +155,24 @@ func TestDiffOfSkippedInput(t *testing.T) {
 		{"changed", sides(read, deny, allow), "diff a b -o markdown", exitError, "b/x.yaml changed"},
 		{"the only policy", sides(deny, nil, allow), "diff a b", exitError, "b/x.yaml changed"},
 		{"unchanged", sides(mergeFiles(read, deny), nil, nil), "diff a b", exitOK, "!x.yaml"},
-		{"a change next to it", sides(mergeFiles(read, deny), nil, file("d.yaml", policyYAML("d", cartTargetRef+denyAllSpec))), "diff a b", exitDenied, "x.yaml is unchanged"},
-		{"a value that it uses", sides(chart, values("policy: {action: DENY}"), values("policy: {action: ALLOW}")), "diff a b", exitError, "p.yaml changed"},
+		{
+			"a change next to it", sides(mergeFiles(read, deny), nil,
+				file("d.yaml", policyYAML("d", cartTargetRef+denyAllSpec))), "diff a b", exitDenied,
+			"x.yaml is unchanged",
+		},
+		{
+			"a value that it uses", sides(chart, values("policy: {action: DENY}"), values("policy: {action: ALLOW}")),
+			"diff a b", exitError, "p.yaml changed",
+		},
 		{"another value", sides(chart, values("image: v1"), values("image: v2")), "diff a b", exitOK, "!p.yaml"},
-		{"a variable that it uses", sides(mergeFiles(read, deny), domain("a"), domain("b")), "diff a b", exitError, "x.yaml changed"},
+		{
+			"a variable that it uses", sides(mergeFiles(read, deny), domain("a"), domain("b")), "diff a b", exitError,
+			"x.yaml changed",
+		},
 		{
 			"no longer listed",
-			sides(mergeFiles(read, file("d.yaml", policyYAML("d", cartTargetRef+denyAllSpec))), listing("read.yaml, d.yaml"), listing("read.yaml")),
+			sides(mergeFiles(read, file("d.yaml", policyYAML("d", cartTargetRef+denyAllSpec))),
+				listing("read.yaml, d.yaml"), listing("read.yaml")),
 			"diff a b", exitError, "d.yaml changed",
 		},
 	})
@@ -151,8 +184,11 @@ func TestMissingGateway(t *testing.T) {
 	sameNamespace := policyYAML("same", "rules: [{from: [{source: {namespaces: [shop]}}]}]")
 	runCommandCases(t, []commandCase{
 		{"not in the input", meshFiles(allowGetPolicy()), "check . --for Gateway/shop/edge", exitError, "!ALLOW"},
-		{"of an unknown class", meshFiles(sameNamespace, policyYAML("all", forEdge+", rules: [{}]"), policyYAML("d", "action: DENY, rules: [{}]")),
-			"check . --for Gateway/shop/edge", exitError, "if the Gateway is an ingress or egress gateway: DENY"},
+		{
+			"of an unknown class", meshFiles(sameNamespace, policyYAML("all", forEdge+", rules: [{}]"),
+				policyYAML("d", "action: DENY, rules: [{}]")),
+			"check . --for Gateway/shop/edge", exitError, "if the Gateway is an ingress or egress gateway: DENY",
+		},
 		{"a patch is not a waypoint", meshFiles(patch, shopNamespaceYAML(ambientLabel), sameNamespace),
 			"check m.yaml --for Service/shop/cart --source cluster.local/ns/shop/sa/x", exitOK, "shop/same"},
 	})

@@ -103,7 +103,8 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 	c.Flags().StringVar(&target, "for", "", "destination for log entries that do not identify one, as "+
 		"Service/NAMESPACE/NAME")
 	c.Flags().IntVar(&minCount, "least", 0, "omit requests that occur fewer than this many times")
-	c.Flags().BoolVar(&dryRun, "dry-run", false, "annotate the policies with istio.io/dry-run, so that they are not enforced")
+	c.Flags().BoolVar(&dryRun, "dry-run", false,
+		"annotate the policies with istio.io/dry-run, so that they are not enforced")
 	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text (YAML with comments) or json")
 	complete.Values(c, "output", "text", "json")
 	return c

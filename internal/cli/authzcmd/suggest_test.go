@@ -17,7 +17,8 @@ type trafficGenerator struct{ *rand.Rand }
 type loggedCall struct{ client, service, method, path string }
 
 func (c loggedCall) logLine() string {
-	return fmt.Sprintf(`{"method":%q,"path":%q,"authority":%q,"response_code":200,"upstream_cluster":"inbound-vip|80|http|%s.shop.svc.cluster.local","principal":"spiffe://%s"}`+"\n",
+	return fmt.Sprintf(
+		`{"method":%q,"path":%q,"authority":%q,"response_code":200,"upstream_cluster":"inbound-vip|80|http|%s.shop.svc.cluster.local","principal":"spiffe://%s"}`+"\n",
 		c.method, c.path, c.service, c.service, c.client)
 }
 
@@ -31,8 +32,10 @@ func (w trafficGenerator) randomCall(patterns []loggedCall) loggedCall {
 
 func (w trafficGenerator) randomPattern() loggedCall {
 	return loggedCall{
-		pickRandom(w, "cluster.local/ns/web/sa/front", "cluster.local/ns/jobs/sa/batch", "cluster.local/ns/shop/sa/cart"), pickRandom(w, "cart", "orders"),
-		pickRandom(w, "GET", "GET", "POST", "DELETE"), pickRandom(w, "/", "/cart/#", "/cart/#/items/#", "/cart/export", "/health", "/orders/#", "/a.b/~c/$d", "/cart/"),
+		pickRandom(w, "cluster.local/ns/web/sa/front", "cluster.local/ns/jobs/sa/batch",
+			"cluster.local/ns/shop/sa/cart"), pickRandom(w, "cart", "orders"),
+		pickRandom(w, "GET", "GET", "POST", "DELETE"), pickRandom(w, "/", "/cart/#", "/cart/#/items/#", "/cart/export",
+			"/health", "/orders/#", "/a.b/~c/$d", "/cart/"),
 	}
 }
 
@@ -71,7 +74,8 @@ func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 		if !strings.Contains(out, "#   1 request: PATCH /admin from cluster.local/ns/web/sa/stranger") {
 			t.Errorf("seed %d: the odd request is not named:\n%s", seed, out)
 		}
-		if replayed, _ := runAuthz(t, "replay", "-f", policies, access); !strings.Contains(replayed, "401 requests: 400 allowed, 1 denied") {
+		if replayed, _ := runAuthz(t, "replay", "-f", policies,
+			access); !strings.Contains(replayed, "401 requests: 400 allowed, 1 denied") {
 			t.Errorf("seed %d: replay:\n%s\n%s", seed, replayed, out)
 		}
 		for range 12 {
@@ -81,12 +85,16 @@ func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 					want = 1
 				}
 			}
-			args := []string{"check", "-f", policies, "--for", "Service/shop/" + c.service, "--source", c.client, "--method", c.method, "--path", c.path, "--port", "80", "--host", c.service}
+			args := []string{
+				"check", "-f", policies, "--for", "Service/shop/" + c.service, "--source", c.client, "--method",
+				c.method, "--path", c.path, "--port", "80", "--host", c.service,
+			}
 			checkOutput, code := runAuthz(t, args...)
 			if code != want && strings.Contains(out, "name: "+c.service+"\n") {
 				t.Errorf("seed %d: %+v: exit code %d, want %d\n%s%s", seed, c, code, want, checkOutput, out)
 			}
-			if _, replayed := runAuthz(t, "replay", "-f", policies, file("one.log", c.logLine())); replayed != code && strings.Contains(out, "name: "+c.service+"\n") {
+			if _, replayed := runAuthz(t, "replay", "-f", policies, file("one.log", c.logLine())); replayed != code &&
+				strings.Contains(out, "name: "+c.service+"\n") {
 				t.Errorf("seed %d: %+v: replay says %d, check %d", seed, c, replayed, code)
 			}
 		}
@@ -133,10 +141,12 @@ func TestReplayInfersWaypointIdentity(t *testing.T) {
 	dir := t.TempDir()
 	mesh, log := filepath.Join(dir, "mesh.yaml"), filepath.Join(dir, "access.log")
 	const line = `[2026-12-20T09:00:01.154Z] "GET /cart HTTP/1.1" 200 - via_upstream - "-" 0 12 3 2 "-" "curl/8.0" "9d0c1c1e" "cart:80" "10.244.1.9:8080" inbound-vip|80|http|cart.shop.svc.cluster.local; envoy://connect_originate/ 10.96.0.5:80 10.244.2.3:51034 - default`
-	if err := errors.Join(os.WriteFile(mesh, []byte(waypointMeshYAML+allowOnlyWaypointYAML), 0o600), os.WriteFile(log, []byte(line), 0o600)); err != nil {
+	if err := errors.Join(os.WriteFile(mesh, []byte(waypointMeshYAML+allowOnlyWaypointYAML), 0o600),
+		os.WriteFile(log, []byte(line), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if out, code := runAuthz(t, "replay", "-f", mesh, log); code != exitOK || !strings.Contains(out, "1 request: 1 allowed") {
+	if out, code := runAuthz(t, "replay", "-f", mesh, log); code != exitOK ||
+		!strings.Contains(out, "1 request: 1 allowed") {
 		t.Errorf("exit code %d: %s", code, out)
 	}
 }

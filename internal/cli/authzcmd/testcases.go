@@ -78,7 +78,8 @@ Exit codes: 0 if all cases pass, 1 if a case fails or coverage is below
 
 const podsHelp = "data plane mode of pods that the input does not describe: ambient or sidecar"
 
-const pathNormalizationHelp = "path normalization: NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES (default: from " +
+const pathNormalizationHelp = "path normalization: NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES " +
+	"(default: from " +
 	"MeshConfig, or BASE)"
 
 func (r *testRun) run(cmd *cobra.Command, files []string) error {
@@ -104,7 +105,9 @@ func (r *testRun) run(cmd *cobra.Command, files []string) error {
 	if err != nil {
 		return err
 	}
-	against := policytest.Environment{Set: r.set, TargetOptions: r.TargetOptions, PathOptions: paths, DefaultPodMode: pods}
+	against := policytest.Environment{
+		Set: r.set, TargetOptions: r.TargetOptions, PathOptions: paths, DefaultPodMode: pods,
+	}
 	result, err := against.Run(cases)
 	if err != nil {
 		return err
@@ -112,7 +115,9 @@ func (r *testRun) run(cmd *cobra.Command, files []string) error {
 	skipped := skippedInputFor(r.set, r.caseTargets(cases)...)
 	skipped.writeIncompleteNotice(cmd.OutOrStdout(), "")
 	result.SkippedInput = skipped.affectingResult()
-	if err := result.WriteText(cmd.OutOrStdout(), func(policy int, field string) string { return r.set.Policies[policy].PlaceOf(field).String() }); err != nil {
+	if err := result.WriteText(cmd.OutOrStdout(), func(policy int, field string) string {
+		return r.set.Policies[policy].PlaceOf(field).String()
+	}); err != nil {
 		return err
 	}
 	if r.junitFile != "" {

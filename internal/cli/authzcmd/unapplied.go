@@ -12,8 +12,9 @@ import (
 
 // isElsewhere knows the reasons of istio.Skipped for a policy that is for something else, which is nothing to be told.
 func isForOtherTarget(cause string) bool {
-	return slices.Contains([]string{otherTargetsReason, "selects other pods", "applies to another namespace", "has targetRefs, so only " +
-		"waypoints and gateways enforce it"}, cause)
+	return slices.Contains([]string{otherTargetsReason, "selects other pods", "applies to another namespace",
+		"has targetRefs, so only " +
+			"waypoints and gateways enforce it"}, cause)
 }
 
 const otherTargetsReason = "targets other resources"
@@ -32,7 +33,8 @@ func unappliedPolicies(all []pathDecision) []istio.Skipped {
 				if (i > 0 || j > 0) && isForOtherTarget(k.Why) || appliesAtOtherProxy(all, a.run.evalCtx, &k) {
 					continue
 				}
-				if a.run.evalCtx.target.Object.Kind != "Gateway" && (strings.HasPrefix(k.Why, "has a selector") || strings.HasPrefix(k.Why, "has no targetRefs")) {
+				if a.run.evalCtx.target.Object.Kind != "Gateway" &&
+					(strings.HasPrefix(k.Why, "has a selector") || strings.HasPrefix(k.Why, "has no targetRefs")) {
 					k.Why = otherTargetsReason
 				}
 				if !seen[k] {
@@ -53,7 +55,8 @@ func appliesAtOtherProxy(all []pathDecision, s *evalContext, k *istio.Skipped) b
 	}
 	return slices.ContainsFunc(all, func(o pathDecision) bool {
 		return slices.ContainsFunc(o.proxies, func(a *proxyDecision) bool {
-			return a.run.evalCtx != s && a.run.evalCtx.target != nil && a.run.evalCtx.target.IsTargetedBy(p.Namespace, p.Spec)
+			return a.run.evalCtx != s && a.run.evalCtx.target != nil &&
+				a.run.evalCtx.target.IsTargetedBy(p.Namespace, p.Spec)
 		})
 	})
 }
@@ -74,15 +77,17 @@ func unappliedPolicyNotes(all []pathDecision) []string {
 	}
 	for _, cause := range slices.Sorted(maps.Keys(count)) {
 		if more := count[cause] - maxListedItems; more > 0 {
-			out = append(out, fmt.Sprintf("%d more policies: %s", more, strings.TrimSuffix(cause, "; use targetRefs to target "+
-				"the Service or Gateway")))
+			out = append(out,
+				fmt.Sprintf("%d more policies: %s", more, strings.TrimSuffix(cause, "; use targetRefs to target "+
+					"the Service or Gateway")))
 		}
 	}
 	noneApplies := !slices.ContainsFunc(all, func(o pathDecision) bool {
 		return slices.ContainsFunc(o.proxies, func(a *proxyDecision) bool { return len(a.run.evalCtx.chain) > 0 })
 	})
 	if others > 0 && noneApplies {
-		out = append(out, fmt.Sprintf("no policy in the input applies to %s (policies for other targets%s: %d)", manifest.ObjectName(s.target.Object), s.otherTargetExamples(), others))
+		out = append(out, fmt.Sprintf("no policy in the input applies to %s (policies for other targets%s: %d)",
+			manifest.ObjectName(s.target.Object), s.otherTargetExamples(), others))
 	}
 	return out
 }

@@ -112,7 +112,8 @@ func (a *response) isPolicyDenial() bool {
 
 // unread tells that the waypoint has refused the request for another reason, before any policy.
 func (a *response) isRejectedBeforePolicy() bool {
-	return !a.fromUpstream && (a.status == http.StatusBadRequest || a.status == http.StatusUnauthorized || a.status == http.StatusRequestHeaderFieldsTooLarge)
+	return !a.fromUpstream && (a.status == http.StatusBadRequest || a.status == http.StatusUnauthorized ||
+		a.status == http.StatusRequestHeaderFieldsTooLarge)
 }
 
 // tunnel opens one to where a request goes.
@@ -152,18 +153,24 @@ func (c *Client) sendRequest(ctx context.Context, r *Request) (*response, error)
 	}
 	defer func() { _ = resp.Body.Close() }()
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, int64(len(deniedBody)))) // what counts has come, or is not there
-	return &response{r.Query.Method == http.MethodHead, resp.StatusCode, resp.Header.Get("X-Envoy-Upstream-Service-Time") != "", string(body)}, nil
+	return &response{
+		r.Query.Method == http.MethodHead, resp.StatusCode,
+		resp.Header.Get("X-Envoy-Upstream-Service-Time") != "", string(body),
+	}, nil
 }
 
 // lines is the request as it is sent: package http would put its path and its headers in order.
 func formatRequest(r *Request) string {
 	q := &r.Query
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s %s HTTP/1.1\r\nHost: %s\r\n%s: %s\r\nX-Request-Id: %s%s\r\n", q.Method, q.Path, q.Host, MarkerHeader, r.ID, requestIDPrefix, r.ID)
+	fmt.Fprintf(&b, "%s %s HTTP/1.1\r\nHost: %s\r\n%s: %s\r\nX-Request-Id: %s%s\r\n", q.Method, q.Path, q.Host,
+		MarkerHeader, r.ID, requestIDPrefix, r.ID)
 	for _, h := range q.Headers {
 		fmt.Fprintf(&b, "%s: %s\r\n", h.Name, h.Value)
 	}
-	if !slices.ContainsFunc(q.Headers, func(h query.Header) bool { return strings.EqualFold(h.Name, "content-length") }) {
+	if !slices.ContainsFunc(q.Headers, func(h query.Header) bool {
+		return strings.EqualFold(h.Name, "content-length")
+	}) {
 		b.WriteString("Content-Length: 0\r\n")
 	}
 	b.WriteString("Connection: close\r\n\r\n")

@@ -55,7 +55,8 @@ func (c *Cluster) CheckGateway(ctx context.Context, namespace, gateway string) e
 
 // configuration are the kinds that say what a waypoint has to enforce. A namespace's admin may not read all of them everywhere.
 var configResourceKinds = []string{
-	"authorizationpolicies.security.istio.io", "requestauthentications.security.istio.io", "services", "serviceentries.networking.istio.io",
+	"authorizationpolicies.security.istio.io", "requestauthentications.security.istio.io", "services",
+	"serviceentries.networking.istio.io",
 	"gateways.gateway.networking.k8s.io",
 }
 
@@ -80,7 +81,8 @@ func (c *Cluster) Configuration(ctx context.Context, namespace string) (objects 
 	}
 	objects = append(objects, b)
 	if b, err = c.Kubectl.Run(ctx, "", "get", "configmap", "istio", "-n", c.IstioNamespace, "-o", "json"); err != nil {
-		notes = append(notes, "cannot read the mesh configuration (ConfigMap "+c.IstioNamespace+"/istio); assuming Istio's defaults")
+		notes = append(notes,
+			"cannot read the mesh configuration (ConfigMap "+c.IstioNamespace+"/istio); assuming Istio's defaults")
 	} else {
 		objects = append(objects, b)
 	}
@@ -89,7 +91,9 @@ func (c *Cluster) Configuration(ctx context.Context, namespace string) (objects 
 
 // Accounts are the service accounts that can be seen, as <namespace>/<name>.
 func (c *Cluster) ServiceAccounts(ctx context.Context, namespace string) ([]string, error) {
-	list := []string{"get", "serviceaccounts", "-o", `jsonpath={range .items[*]}{.metadata.namespace}/{.metadata.name}{"\n"}{end}`}
+	list := []string{
+		"get", "serviceaccounts", "-o", `jsonpath={range .items[*]}{.metadata.namespace}/{.metadata.name}{"\n"}{end}`,
+	}
 	b, err := c.Kubectl.Run(ctx, "", append(list, "--all-namespaces")...)
 	if err != nil {
 		b, err = c.Kubectl.Run(ctx, "", append(list, "-n", namespace)...)
@@ -99,7 +103,8 @@ func (c *Cluster) ServiceAccounts(ctx context.Context, namespace string) ([]stri
 
 // Identity is whom the pods of a waypoint prove to be, for Client.Identity: their service account is the Gateway's name unless somebody has chosen another.
 func (c *Cluster) WaypointIdentity(ctx context.Context, namespace, gateway string) (string, error) {
-	account, err := c.Kubectl.Run(ctx, "", "get", "deployment", gateway, "-n", namespace, "-o", "jsonpath={.spec.template.spec.serviceAccountName}")
+	account, err := c.Kubectl.Run(ctx, "", "get", "deployment", gateway, "-n", namespace, "-o",
+		"jsonpath={.spec.template.spec.serviceAccountName}")
 	return "ns/" + namespace + "/sa/" + cmp.Or(string(account), "default"), err
 }
 

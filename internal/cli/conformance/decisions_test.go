@@ -21,10 +21,14 @@ func TestUpdateResultsWaitsForLateReports(t *testing.T) {
 				defer d.mu.Unlock()
 				d.requestsByKey[requestIDPrefix+"a"] = &tap.Request{Policy: "shop/other"}
 			}).Stop()
-			results := []Result{{Request: Request{ID: "a", MatchingPolicy: "shop/read"}, Outcome: Agrees}, {Request: Request{ID: "b"}, Outcome: Agrees}}
+			results := []Result{
+				{Request: Request{ID: "a", MatchingPolicy: "shop/read"}, Outcome: Agrees},
+				{Request: Request{ID: "b"}, Outcome: Agrees},
+			}
 			began := time.Now()
 			d.UpdateResults(results)
-			if took := time.Since(began); results[0].Outcome != c.want || took > min(c.after, tapReportTimeout)+10*time.Millisecond {
+			if took := time.Since(began); results[0].Outcome != c.want ||
+				took > min(c.after, tapReportTimeout)+10*time.Millisecond {
 				t.Errorf("told after %v: %v after %v", c.after, results[0].Outcome, took)
 			}
 		})

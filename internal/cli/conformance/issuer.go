@@ -60,7 +60,8 @@ func (f *FileIssuer) Issue(identity string) (tls.Certificate, error) {
 		return tls.Certificate{}, err
 	}
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
-		SerialNumber: serial, URIs: []*url.URL{u}, NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(certLifetime),
+		SerialNumber: serial, URIs: []*url.URL{u}, NotBefore: time.Now().Add(-time.Minute),
+		NotAfter: time.Now().Add(certLifetime),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}, f.ca.Leaf, &key.PublicKey, f.ca.PrivateKey)
 	if err != nil {
@@ -112,18 +113,22 @@ func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 	if name == "" {
 		name = "istiod.istio-system.svc"
 	}
-	conn, err := grpc.NewClient("passthrough:///"+i.Address, grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
-		RootCAs: i.Pool(), ServerName: name, MinVersion: tls.VersionTLS12,
-	})))
+	conn, err := grpc.NewClient("passthrough:///"+i.Address,
+		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
+			RootCAs: i.Pool(), ServerName: name, MinVersion: tls.VersionTLS12,
+		})))
 	if err != nil {
 		return none, err
 	}
 	defer func() { _ = conn.Close() }()
-	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(context.Background(), "authorization", "Bearer "+token), requestTimeout)
+	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(context.Background(), "authorization",
+		"Bearer "+token), requestTimeout)
 	defer cancel()
-	resp, err := securityv1.NewIstioCertificateServiceClient(conn).CreateCertificate(ctx, &securityv1.IstioCertificateRequest{
-		Csr: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})), ValidityDuration: int64(certLifetime / time.Second),
-	})
+	resp, err := securityv1.NewIstioCertificateServiceClient(conn).CreateCertificate(ctx,
+		&securityv1.IstioCertificateRequest{
+			Csr:              string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
+			ValidityDuration: int64(certLifetime / time.Second),
+		})
 	if err != nil {
 		return none, fmt.Errorf("istiod did not sign a certificate for %s: %w", identity, err)
 	}

@@ -37,7 +37,10 @@ func matrixRules() []matrixRule {
 		}
 	}
 	for field, values := range map[string]map[string]string{
-		"principals": {"exact": "cluster.local/ns/web/sa/front", "prefix": "cluster.local/ns/web/*", "suffix": "*/sa/front", "any": "*"},
+		"principals": {
+			"exact": "cluster.local/ns/web/sa/front", "prefix": "cluster.local/ns/web/*",
+			"suffix": "*/sa/front", "any": "*",
+		},
 		"namespaces": {"exact": "web", "prefix": "we*", "suffix": "*eb"},
 	} {
 		each(field, values, func(v string) string { return sourceRule(field, v) })
@@ -47,7 +50,10 @@ func matrixRules() []matrixRule {
 		"hosts":   {"exact": "shop.example", "prefix": "shop.*", "suffix": "*.example", "any": "*"},
 		"ports":   {"exact": "80"},
 		"methods": {"exact": "GET", "prefix": "PA*", "suffix": "*T", "any": "*"},
-		"paths":   {"exact": "/a/b", "prefix": "/a/*", "suffix": "*/b", "any": "*", "template": "/a/{*}/b", "templates": "/a/{**}"},
+		"paths": {
+			"exact": "/a/b", "prefix": "/a/*", "suffix": "*/b", "any": "*", "template": "/a/{*}/b",
+			"templates": "/a/{**}",
+		},
 	} {
 		each(field, values, func(v string) string { return operationRule(field, v) })
 		each("not-"+field, values, func(v string) string { return operationRule(negatedField(field), v) })
@@ -56,8 +62,12 @@ func matrixRules() []matrixRule {
 		key    string
 		values map[string]string
 	}{
-		"header":           {"request.headers[x-case]", map[string]string{"exact": "yes", "prefix": "ye*", "suffix": "*es", "any": "*"}},
-		"source-principal": {"source.principal", map[string]string{"exact": "cluster.local/ns/web/sa/front", "suffix": "*/sa/front"}},
+		"header": {
+			"request.headers[x-case]", map[string]string{"exact": "yes", "prefix": "ye*", "suffix": "*es", "any": "*"},
+		},
+		"source-principal": {
+			"source.principal", map[string]string{"exact": "cluster.local/ns/web/sa/front", "suffix": "*/sa/front"},
+		},
 		"source-namespace": {"source.namespace", map[string]string{"exact": "web"}},
 		"destination-port": {"destination.port", map[string]string{"exact": "80"}},
 	} {

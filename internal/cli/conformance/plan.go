@@ -176,7 +176,8 @@ func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name strin
 		return nil // a waypoint's own Service
 	}
 	j := &servicePlanner{
-		set: set, opts: o, object: target.Object, name: name, vip: set.Address(target.Object), trustDomains: target.TrustDomains, policies: set.PoliciesFor(&target.Target),
+		set: set, opts: o, object: target.Object, name: name, vip: set.Address(target.Object),
+		trustDomains: target.TrustDomains, policies: set.PoliciesFor(&target.Target),
 	}
 	if !j.vip.IsValid() {
 		p.addOmission(name, "its manifest has no clusterIP; export it from the cluster with kubectl get -o yaml", 0)
@@ -235,8 +236,10 @@ func (p *Plan) generateRequests(j *servicePlanner, as istio.Target, ports []uint
 	found, err := witness.Generate(j.policies, witness.Options{
 		Target: as, PathOptions: j.pathOptions, Ports: ports, Limit: maxGeneratedRequests,
 		Defaults: query.Query{
-			Source: j.trustDomains[0] + "/ns/" + j.object.Namespace + "/sa/default", Method: "GET", Path: j.defaultPath(),
-			Host: j.object.Name + "." + j.object.Namespace, Port: ports[0], SourceIP: j.opts.SourceIP, RemoteIP: j.opts.SourceIP, DestinationIP: j.vip,
+			Source: j.trustDomains[0] + "/ns/" + j.object.Namespace + "/sa/default", Method: "GET",
+			Path: j.defaultPath(),
+			Host: j.object.Name + "." + j.object.Namespace, Port: ports[0], SourceIP: j.opts.SourceIP,
+			RemoteIP: j.opts.SourceIP, DestinationIP: j.vip,
 		},
 	})
 	if err != nil {
@@ -331,7 +334,8 @@ func (j *servicePlanner) decide(q query.Query) (d candidateRequest, skipReason s
 		return d, "an external authorization service makes the decision"
 	}
 	d.Request = Request{
-		Service: j.name, Address: netip.AddrPortFrom(j.vip, q.Port), Query: q, Description: describeQuery(q), Allowed: x.Verdict.Allowed,
+		Service: j.name, Address: netip.AddrPortFrom(j.vip, q.Port), Query: q, Description: describeQuery(q),
+		Allowed: x.Verdict.Allowed,
 	}
 	sum := sha256.Sum256([]byte(d.Service + "\x00" + q.ShellArgs()))
 	d.ID = hex.EncodeToString(sum[:4])
@@ -364,7 +368,8 @@ func (j *servicePlanner) useExistingAccount(d candidateRequest) (as candidateReq
 		namespace, name, _ := strings.Cut(account, "/")
 		q := d.Query
 		q.Source = parts[0] + "/ns/" + namespace + "/sa/" + name
-		if as, skipReason := j.decide(q); skipReason == "" && as.decisionKey == d.decisionKey && as.Allowed == d.Allowed {
+		if as, skipReason := j.decide(q); skipReason == "" && as.decisionKey == d.decisionKey &&
+			as.Allowed == d.Allowed {
 			return as, ""
 		}
 	}
@@ -402,7 +407,8 @@ func describeDecision(x *authz.ChainExplanation) (reason, policy, key string) {
 	}
 	slices.Sort(asked)
 	asked = slices.DeleteFunc(slices.Compact(asked), func(s string) bool { return s == "" })
-	return fmt.Sprintf("no ALLOW policy matches; the closest rule, %s, requires a different %s", name, cmp.Or(strings.Join(asked, ", "), "request")), name, key
+	return fmt.Sprintf("no ALLOW policy matches; the closest rule, %s, requires a different %s", name,
+		cmp.Or(strings.Join(asked, ", "), "request")), name, key
 }
 
 // choose takes at most so many, of each way to be decided the first, then of each the second, and so on.

@@ -55,7 +55,8 @@ func mustPlan(t *testing.T, o Options) *Plan {
 func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 	p := mustPlan(t, Options{})
 	for _, reason := range []string{"could have side effects", "the connection would reach an application"} {
-		if len(p.Requests) != 0 || !slices.ContainsFunc(p.Omissions, func(l Omission) bool { return strings.Contains(l.Reason, reason) }) {
+		if len(p.Requests) != 0 ||
+			!slices.ContainsFunc(p.Omissions, func(l Omission) bool { return strings.Contains(l.Reason, reason) }) {
 			t.Errorf("%d requests; left out: %v", len(p.Requests), p.Omissions)
 		}
 	}
@@ -66,7 +67,8 @@ func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 	}
 	allowed, denied := 0, 0
 	for _, r := range mustPlan(t, Options{Paths: []string{"/cart/*"}}).Requests {
-		if !strings.HasPrefix(r.Query.Path, "/cart/") || strings.ContainsAny(r.Query.Path, "%") || strings.Contains(r.Query.Path, "..") {
+		if !strings.HasPrefix(r.Query.Path, "/cart/") || strings.ContainsAny(r.Query.Path, "%") ||
+			strings.Contains(r.Query.Path, "..") {
 			t.Errorf("asks for %s", r.Query.Path)
 		}
 		if r.Allowed {
@@ -121,7 +123,9 @@ spec: {gatewayClassName: istio-waypoint}
 	if err != nil {
 		t.Fatal(err)
 	}
-	for gateway, want := range map[string]string{"shop/waypoint": "Service/shop/cart Service/shop/probe", "shop/own": "Service/shop/s-own"} {
+	for gateway, want := range map[string]string{
+		"shop/waypoint": "Service/shop/cart Service/shop/probe", "shop/own": "Service/shop/s-own",
+	} {
 		p, err := NewPlan(set, Options{Gateway: gateway, SourceIP: netip.MustParseAddr("127.0.0.1"), SendAll: true})
 		if err != nil {
 			t.Fatal(err)

@@ -60,14 +60,16 @@ func WriteText(w io.Writer, p *Plan, results []Result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "SERVICE\tPOLICY\tREQUESTS\tAGREE\tDIFFER\tFAILED\tNOT TRIED")
 	for _, r := range summarize(results) {
-		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%d\t%d\t%d\n", r.service, cmp.Or(r.policy, "(none)"), r.total, r.agreed, r.differed, r.failed, r.notTried)
+		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%d\t%d\t%d\n", r.service, cmp.Or(r.policy, "(none)"), r.total, r.agreed,
+			r.differed, r.failed, r.notTried)
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
 	for i := range results {
 		if r := &results[i]; r.Outcome == Differs || r.Outcome == Failed {
-			fmt.Fprintf(w, "\n%s: %s\n  expected: %s, because %s\n  got:      %s\n  rerun:    --only %s\n", r.Service, r.Description, decisionName(r.Allowed), r.Reason, r.Got, r.ID)
+			fmt.Fprintf(w, "\n%s: %s\n  expected: %s, because %s\n  got:      %s\n  rerun:    --only %s\n", r.Service,
+				r.Description, decisionName(r.Allowed), r.Reason, r.Got, r.ID)
 		}
 	}
 	writeOmissions(w, withUntriedRequests(p, results))
@@ -150,11 +152,15 @@ type (
 func WriteJUnit(w io.Writer, p *Plan, results []Result) error {
 	s := junitSuite{
 		Name: "waypoint " + p.Gateway, Tests: len(results),
-		Failures: CountOutcome(results, Differs), Errors: CountOutcome(results, Failed), Skipped: CountOutcome(results, NotTried),
+		Failures: CountOutcome(results, Differs), Errors: CountOutcome(results, Failed),
+		Skipped: CountOutcome(results, NotTried),
 	}
 	for i := range results {
 		r := &results[i]
-		c := junitCase{Class: r.Service + " " + r.Policy, Name: fmt.Sprintf("%s: %s [%s]", decisionName(r.Allowed), r.Description, r.ID)}
+		c := junitCase{
+			Class: r.Service + " " + r.Policy,
+			Name:  fmt.Sprintf("%s: %s [%s]", decisionName(r.Allowed), r.Description, r.ID),
+		}
 		msg := &junitMessage{fmt.Sprintf("expected %s, because %s; %s", decisionName(r.Allowed), r.Reason, r.Got)}
 		switch r.Outcome {
 		case Differs:

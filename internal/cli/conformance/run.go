@@ -87,7 +87,8 @@ func (r *Result) recordResponse(a *response) {
 	r.Status = a.status
 	switch {
 	case a.isRejectedBeforePolicy():
-		r.Outcome, r.Got = NotTried, fmt.Sprintf("the waypoint rejects them with status %d before evaluating policies", a.status)
+		r.Outcome, r.Got = NotTried,
+			fmt.Sprintf("the waypoint rejects them with status %d before evaluating policies", a.status)
 	case a.isPolicyDenial() == !r.Allowed:
 		r.Outcome = Agrees
 	case r.Allowed:

@@ -41,7 +41,9 @@ func checkLocal(dir string, seen map[string]bool) error {
 			return fmt.Errorf("%s refers to %s, which is not available locally", dir, name)
 		}
 	}
-	for _, list := range [][]string{k.Resources, k.Bases, k.Components, k.Generators, k.Transformers, k.Validators, k.Configurations, k.Crds} { //nolint:staticcheck // bases are old, and still in use
+	for _, list := range [][]string{
+		k.Resources, k.Bases, k.Components, k.Generators, k.Transformers, k.Validators, k.Configurations, k.Crds,
+	} { //nolint:staticcheck // bases are old, and still in use
 		for _, name := range list {
 			path := filepath.Join(dir, name)
 			info, err := os.Stat(path)
@@ -81,7 +83,8 @@ func referencedFiles(k *types.Kustomization) (names []string) {
 		generators = append(generators, k.SecretGenerator[i].KvPairSources)
 	}
 	for i := range generators {
-		names = append(append(append(names, generators[i].FileSources...), generators[i].EnvSources...), generators[i].EnvSource)
+		names = append(append(append(names, generators[i].FileSources...), generators[i].EnvSources...),
+			generators[i].EnvSource)
 	}
 	return append(names, k.OpenAPI["path"])
 }

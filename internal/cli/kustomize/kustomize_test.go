@@ -35,7 +35,8 @@ func TestBuild(t *testing.T) {
 		"prod/kustomization.yaml": "namespace: shop\nnamePrefix: prod-\nresources: [../base]",
 	})
 	out, err := Build(filepath.Join(dir, "prod"))
-	if err != nil || !strings.Contains(string(out), "name: prod-read") || !strings.Contains(string(out), "namespace: shop") {
+	if err != nil || !strings.Contains(string(out), "name: prod-read") ||
+		!strings.Contains(string(out), "namespace: shop") {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
@@ -54,8 +55,11 @@ func TestBuildRejectsRemoteReferences(t *testing.T) {
 		"configMapGenerator: [{name: a, env: '" + address + "'}]",
 		"openapi: {path: '" + address + "'}",
 	} {
-		dir := writeTempFiles(t, map[string]string{"base/kustomization.yaml": text, "prod/kustomization.yaml": "resources: [../base]"})
-		if _, err := Build(filepath.Join(dir, "prod")); err == nil || !strings.Contains(err.Error(), address+", which is not available locally") {
+		dir := writeTempFiles(t, map[string]string{
+			"base/kustomization.yaml": text, "prod/kustomization.yaml": "resources: [../base]",
+		})
+		if _, err := Build(filepath.Join(dir, "prod")); err == nil ||
+			!strings.Contains(err.Error(), address+", which is not available locally") {
 			t.Errorf("%s: %v", text, err)
 		}
 	}

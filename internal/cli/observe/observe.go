@@ -79,7 +79,8 @@ func Read(ctx context.Context, p *Prometheus, o Options) (*History, error) {
 	case o.Step < time.Second || o.Step%time.Second != 0:
 		return nil, fmt.Errorf("invalid step %s: must be a whole number of seconds", o.Step)
 	case o.Since < o.Step:
-		return nil, fmt.Errorf("the period (%s) is shorter than one step (%s); use a smaller --step", model.Duration(o.Since), model.Duration(o.Step))
+		return nil, fmt.Errorf("the period (%s) is shorter than one step (%s); use a smaller --step",
+			model.Duration(o.Since), model.Duration(o.Step))
 	case o.Since/o.Step > maxSteps:
 		return nil, fmt.Errorf("the period has more than %d steps; use a larger --step", maxSteps)
 	}
@@ -89,7 +90,10 @@ func Read(ctx context.Context, p *Prometheus, o Options) (*History, error) {
 		seconds := int64(o.Step.Seconds())
 		return time.Unix((t.Unix()/seconds+1)*seconds, 0).UTC()
 	}
-	h := &History{firstStepEnd: endOfStep(o.Now.Add(-o.Since)), step: o.Step, edges: map[traffic.Edge]*edgeCounts{}, scrapedSteps: map[string]stepSet{}}
+	h := &History{
+		firstStepEnd: endOfStep(o.Now.Add(-o.Since)), step: o.Step, edges: map[traffic.Edge]*edgeCounts{},
+		scrapedSteps: map[string]stepSet{},
+	}
 	h.stepCount = int(endOfStep(o.Now).Sub(h.firstStepEnd)/o.Step) + 1
 	h.Start, h.End, h.Namespaces = h.stepEnd(-1), o.Now.UTC().Truncate(time.Second), o.Namespaces
 	queries := h.queries()
@@ -132,8 +136,10 @@ func (h *History) queries() (queries []rangeQuery) {
 		names = append(names, regexp.QuoteMeta(name))
 	}
 	namespaces, step := strconv.Quote(strings.Join(names, "|")), model.Duration(h.step).String()
-	const labels = "reporter, source_principal, source_workload, source_workload_namespace, destination_service, destination_port, " +
-		"destination_service_namespace, destination_workload, destination_workload_namespace, response_code, response_flags"
+	const labels = "reporter, source_principal, source_workload, source_workload_namespace, destination_service, " +
+		"destination_port, " +
+		"destination_service_namespace, destination_workload, destination_workload_namespace, response_code, " +
+		"response_flags"
 	for _, metric := range []string{requestsMetric, openedMetric, closedMetric} {
 		for _, selector := range []string{
 			`reporter="waypoint", destination_service_namespace=~` + namespaces,
@@ -142,15 +148,17 @@ func (h *History) queries() (queries []rangeQuery) {
 			// increase() misses the first increment of a series, which is all that a
 			// caller that came once leaves behind. Every series that exists therefore
 			// yields a sample, and a new series counts with its whole value.
-			text := fmt.Sprintf(`sum by (%[1]s) ((last_over_time(%[2]s) unless last_over_time(%[2]s offset %[3]s)) or increase(%[2]s) or 0 * last_over_time(%[2]s))`,
+			text := fmt.Sprintf(
+				`sum by (%[1]s) ((last_over_time(%[2]s) unless last_over_time(%[2]s offset %[3]s)) or increase(%[2]s) or 0 * last_over_time(%[2]s))`,
 				labels, metric+"{"+selector+"}["+step+"]", step)
 			queries = append(queries, rangeQuery{text, func(s *model.SampleStream) { h.addCalls(metric, s) }})
 		}
 	}
 	// The second pair of labels comes from older scrape configurations.
-	text := fmt.Sprintf(`count by (component, namespace, pod) (count_over_time(istio_build{component="proxy", namespace=~%[1]s}[%[2]s])) or `+
-		`count by (component, kubernetes_namespace, kubernetes_pod_name) (count_over_time(istio_build{component="proxy", kubernetes_namespace=~%[1]s}[%[2]s])) or `+
-		`count by (component) (count_over_time(istio_build{component="ztunnel"}[%[2]s]))`, namespaces, step)
+	text := fmt.Sprintf(
+		`count by (component, namespace, pod) (count_over_time(istio_build{component="proxy", namespace=~%[1]s}[%[2]s])) or `+
+			`count by (component, kubernetes_namespace, kubernetes_pod_name) (count_over_time(istio_build{component="proxy", kubernetes_namespace=~%[1]s}[%[2]s])) or `+
+			`count by (component) (count_over_time(istio_build{component="ztunnel"}[%[2]s]))`, namespaces, step)
 	return append(queries, rangeQuery{text, h.addProxySamples})
 }
 
@@ -192,7 +200,8 @@ func labelValue(s *model.SampleStream, name model.LabelName) string {
 
 func (h *History) addCalls(metric string, s *model.SampleStream) {
 	e := traffic.Edge{
-		Reporter: labelValue(s, "reporter"), Protocol: "tcp", Source: strings.TrimPrefix(labelValue(s, "source_principal"), "spiffe://"),
+		Reporter: labelValue(s, "reporter"), Protocol: "tcp",
+		Source:    strings.TrimPrefix(labelValue(s, "source_principal"), "spiffe://"),
 		Namespace: labelValue(s, "destination_service_namespace"), Service: labelValue(s, "destination_service"),
 	}
 	if metric == requestsMetric {
@@ -230,7 +239,8 @@ func (h *History) addProxySamples(s *model.SampleStream) {
 	if labelValue(s, "component") != anyZtunnel {
 		// A Deployment's pods are named NAME-HASH-SUFFIX.
 		parts := strings.Split(cmp.Or(labelValue(s, "pod"), labelValue(s, "kubernetes_pod_name")), "-")
-		name = cmp.Or(labelValue(s, "namespace"), labelValue(s, "kubernetes_namespace")) + "/" + strings.Join(parts[:max(len(parts)-2, 1)], "-")
+		name = cmp.Or(labelValue(s, "namespace"), labelValue(s, "kubernetes_namespace")) + "/" +
+			strings.Join(parts[:max(len(parts)-2, 1)], "-")
 	}
 	if h.scrapedSteps[name] == nil {
 		h.scrapedSteps[name] = make(stepSet, h.stepCount)
@@ -253,8 +263,10 @@ func (h *History) summarize() {
 		})
 	}
 	slices.SortFunc(h.Calls, func(a, b traffic.Call) int {
-		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service), cmp.Compare(b.Reporter, a.Reporter),
-			cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.Source, b.Source), cmp.Compare(a.SourceWorkload, b.SourceWorkload),
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service),
+			cmp.Compare(b.Reporter, a.Reporter),
+			cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.Source, b.Source),
+			cmp.Compare(a.SourceWorkload, b.SourceWorkload),
 			cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
 	})
 	h.Gaps = h.gaps(scraped, 0)

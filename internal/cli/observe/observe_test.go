@@ -24,13 +24,20 @@ func TestParseResponse(t *testing.T) {
 		{status: 200, body: `<html>Sign in`, err: "not from the Prometheus API"},
 		{status: 401, err: "--bearer-token-file"},
 		{status: 400, body: `{"status":"error","errorType":"bad_data","error":"parse error"}`, err: "parse error"},
-		{status: 422, body: `{"status":"error","errorType":"execution","error":"too many samples"}`, err: "too many samples", split: true},
-		{status: 503, body: `{"status":"error","errorType":"timeout","error":"timed out"}`, err: "timed out", split: true},
+		{
+			status: 422, body: `{"status":"error","errorType":"execution","error":"too many samples"}`,
+			err: "too many samples", split: true,
+		},
+		{
+			status: 503, body: `{"status":"error","errorType":"timeout","error":"timed out"}`,
+			err: "timed out", split: true,
+		},
 		{status: 504, body: `<html>`, err: "504", split: true},
 	} {
 		result, warnings, err := parseResponse(tt.status, []byte(tt.body))
 		if tt.err == "" && (err != nil || len(result) != 1 || len(warnings) != tt.warnings) ||
-			tt.err != "" && (err == nil || !strings.Contains(err.Error(), tt.err) || errors.Is(err, errTooLarge) != tt.split) {
+			tt.err != "" &&
+				(err == nil || !strings.Contains(err.Error(), tt.err) || errors.Is(err, errTooLarge) != tt.split) {
 			t.Errorf("%d %s: got %v, warnings %q, error %v", tt.status, tt.body, result, warnings, err)
 		}
 	}
@@ -39,8 +46,10 @@ func TestParseResponse(t *testing.T) {
 func TestRunsWithin(t *testing.T) {
 	now := time.Date(2026, time.March, 3, 12, 0, 0, 0, time.UTC)
 	for schedule, want := range map[string]bool{
-		"* * * * *": true, "@daily": true, "0 3 * * SUN": true, "CRON_TZ=Nowhere/Town 0 3 * * *": true, "@every 1h": true,
-		"0 3 1 * *": false, "* * * 1-11 *": false, "0 0 30 2 *": false, "@yearly": false, "": false, "TZ=UTC": false, "soon": false,
+		"* * * * *": true, "@daily": true, "0 3 * * SUN": true, "CRON_TZ=Nowhere/Town 0 3 * * *": true,
+		"@every 1h": true,
+		"0 3 1 * *": false, "* * * 1-11 *": false, "0 0 30 2 *": false, "@yearly": false, "": false,
+		"TZ=UTC": false, "soon": false,
 	} {
 		if got := runsWithin(schedule, 7*24*time.Hour, now); got != want {
 			t.Errorf("runsWithin(%q) = %v, want %v", schedule, got, want)

@@ -35,12 +35,15 @@ var errTooLarge = errors.New("the query exceeded a limit")
 
 // queryRange evaluates query at every step from start to end, inclusive. The
 // warnings mean that the result may be incomplete.
-func (p *Prometheus) queryRange(ctx context.Context, query string, start, end time.Time, step time.Duration) (model.Matrix, []string, error) {
+func (p *Prometheus) queryRange(
+	ctx context.Context, query string, start, end time.Time, step time.Duration,
+) (model.Matrix, []string, error) {
 	form := url.Values{
 		"query": {query}, "start": {strconv.FormatInt(start.Unix(), 10)}, "end": {strconv.FormatInt(end.Unix(), 10)},
 		"step": {strconv.Itoa(int(step.Seconds()))},
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, p.URL.JoinPath("api/v1/query_range").String(), strings.NewReader(form.Encode()))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, p.URL.JoinPath("api/v1/query_range").String(),
+		strings.NewReader(form.Encode()))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -76,13 +79,15 @@ func parseResponse(status int, body []byte) (model.Matrix, []string, error) {
 	err := json.Unmarshal(body, &r)
 	switch {
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
-		return nil, nil, fmt.Errorf("the Prometheus server responded with status %d; check the credentials in --bearer-token-file", status)
+		return nil, nil, fmt.Errorf(
+			"the Prometheus server responded with status %d; check the credentials in --bearer-token-file", status)
 	case r.ErrorType == "execution" || r.ErrorType == "timeout" || status == http.StatusGatewayTimeout:
 		return nil, nil, fmt.Errorf("%w: status %d: %q", errTooLarge, status, r.Error)
 	case r.Status == "error":
 		return nil, nil, fmt.Errorf("the Prometheus server responded with status %d: %q", status, r.Error)
 	case err != nil || status != http.StatusOK || r.Status != "success" || r.Data.ResultType != "matrix":
-		return nil, nil, fmt.Errorf("the response is not from the Prometheus API (status %d, body %.80q); check the URL", status, body)
+		return nil, nil, fmt.Errorf(
+			"the response is not from the Prometheus API (status %d, body %.80q); check the URL", status, body)
 	case r.IsPartial:
 		r.Warnings = append(r.Warnings, "the server returned a partial response")
 	}

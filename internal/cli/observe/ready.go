@@ -130,13 +130,15 @@ func (c *Check) Run(h *History) (results []Result, unprotected []string) {
 		s.calls = append(s.calls, call)
 	}
 	slow := slices.DeleteFunc(slices.Clone(set.CronJobs()), func(job manifest.CronJob) bool {
-		return slices.Contains(c.IgnoreCronJobs, job.Namespace+"/"+job.Name) || runsWithin(job.Schedule, c.StableFor, h.End)
+		return slices.Contains(c.IgnoreCronJobs, job.Namespace+"/"+job.Name) ||
+			runsWithin(job.Schedule, c.StableFor, h.End)
 	})
 	for _, name := range slices.Sorted(maps.Keys(subjects)) {
 		s := subjects[name]
 		enforcers, err := c.enforcingProxies(s.object)
 		if err != nil {
-			s.addReason("undecided", "it receives traffic but is not in the input; add its Service, ServiceEntry or workload manifest")
+			s.addReason("undecided",
+				"it receives traffic but is not in the input; add its Service, ServiceEntry or workload manifest")
 		} else if len(enforcers) == 0 {
 			unprotected = append(unprotected, name)
 			continue
@@ -155,7 +157,10 @@ func (c *Check) Run(h *History) (results []Result, unprotected []string) {
 // enforcers returns the proxies in front of o that have a policy.
 func (c *Check) enforcingProxies(o istio.Object) (proxies []proxypath.Proxy, err error) {
 	set := c.Policies.Set
-	plan, err := proxypath.Find(set, proxypath.Options{TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(o)}, DefaultPodMode: c.Policies.DefaultPodMode, SkipNameCheck: true})
+	plan, err := proxypath.Find(set, proxypath.Options{
+		TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(o)}, DefaultPodMode: c.Policies.DefaultPodMode,
+		SkipNameCheck: true,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -203,7 +208,8 @@ func (c *Check) checkGaps(s *destination, h *History, enforcers []proxypath.Prox
 		case len(gaps) == 1:
 			s.addReason("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
 		case len(gaps) > 1:
-			s.addReason("gap", "Prometheus has no metrics from %s for %d periods, most recently from %s", name, len(gaps), gaps[len(gaps)-1])
+			s.addReason("gap", "Prometheus has no metrics from %s for %d periods, most recently from %s", name,
+				len(gaps), gaps[len(gaps)-1])
 		}
 	}
 	return firstScraped
@@ -232,11 +238,15 @@ func (c *Check) checkCalls(s *destination, h *History, firstScraped int) {
 		case decision.Decision == traffic.Denied:
 			s.addReason("denied", "calls from %s would be denied", from)
 		case decision.Decision == traffic.Unknown:
-			s.addReason("undecided", "the decision for calls from %s depends on the %s, which metrics do not record; replay an access log instead", from, decision.Explain())
+			s.addReason("undecided",
+				"the decision for calls from %s depends on the %s, which metrics do not record; replay an access "+
+					"log instead", from, decision.Explain())
 		case decision.Provider != "":
-			s.addReason("undecided", "the decision for calls from %s depends on extension provider %q", from, decision.Provider)
+			s.addReason("undecided", "the decision for calls from %s depends on extension provider %q", from,
+				decision.Provider)
 		default:
-			if svc := set.Service(s.object); svc != nil && svc.Waypoint != nil && e.IsFrom(set.WaypointPrincipal(*svc.Waypoint)) {
+			if svc := set.Service(s.object); svc != nil && svc.Waypoint != nil &&
+				e.IsFrom(set.WaypointPrincipal(*svc.Waypoint)) {
 				continue // The waypoint reports the real clients.
 			}
 			if first, ok := firstSeen[client]; !ok || call.FirstSeen.Before(first) {
@@ -251,7 +261,8 @@ func (c *Check) checkCalls(s *destination, h *History, firstScraped int) {
 	for _, client := range slices.Sorted(maps.Keys(firstSeen)) {
 		// A caller in the first step with data may be much older.
 		if first := firstSeen[client]; first.After(h.End.Add(-c.StableFor)) && first.After(h.stepEnd(firstScraped)) {
-			s.addReason("new-caller", "%s first called within the last %s, so more callers may appear", client, model.Duration(c.StableFor))
+			s.addReason("new-caller", "%s first called within the last %s, so more callers may appear", client,
+				model.Duration(c.StableFor))
 		}
 	}
 }
@@ -262,9 +273,13 @@ func (c *Check) checkCronJobs(s *destination, jobs []manifest.CronJob) {
 	policies := *c.Policies
 	policies.TargetOptions.For = s.Target
 	for _, job := range jobs {
-		call := traffic.Call{Edge: traffic.Edge{Source: policies.Set.Principal(job.Namespace, job.ServiceAccount)}, Count: 1}
+		call := traffic.Call{
+			Edge: traffic.Edge{Source: policies.Set.Principal(job.Namespace, job.ServiceAccount)}, Count: 1,
+		}
 		if decision, err := policies.Decide(call.Entry()); err != nil || decision.Decision != traffic.Allowed {
-			s.addReason("cronjob", "CronJob %s/%s (%q) runs less often than every %s and may be denied; if it does not call this Service, pass --ignore-cronjob %[1]s/%[2]s",
+			s.addReason("cronjob",
+				"CronJob %s/%s (%q) runs less often than every %s and may be denied; if it does not call this "+
+					"Service, pass --ignore-cronjob %[1]s/%[2]s",
 				job.Namespace, job.Name, job.Schedule, model.Duration(c.StableFor))
 		}
 	}

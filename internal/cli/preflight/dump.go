@@ -120,7 +120,8 @@ func (d *Dump) readSection(s *dumpSection) error {
 		return d.decodeMessage(s.Bootstrap.Node, d.Node)
 	case "ListenersConfigDump":
 		for _, l := range s.Listeners {
-			errs = append(errs, d.addResource(config.TypeListener, l.Active.Listener), d.addResource(config.TypeListener, l.Warming.Listener)) // the newer one counts
+			errs = append(errs, d.addResource(config.TypeListener, l.Active.Listener),
+				d.addResource(config.TypeListener, l.Warming.Listener)) // the newer one counts
 		}
 	case "ClustersConfigDump":
 		for _, c := range slices.Concat(s.Clusters, s.Warming) { // likewise
@@ -267,7 +268,8 @@ func (d *Dump) recordSourceObjects(typeURL, name string, raw json.RawMessage) {
 }
 
 // madeOf finds the objects of which istiod has made something: in metadata their path in the API, and policies in the names of their rules.
-var sourceObjectPattern = regexp.MustCompile(`"/apis/[^/"]+/[^/"]+/namespaces/([^/"]+)/([^/"]+)/([^/"]+)"|"(?:istio-ext-authz-)?ns\[([^\]"]+)\]-policy\[([^\]"]+)\]-rule`)
+var sourceObjectPattern = regexp.MustCompile(
+	`"/apis/[^/"]+/[^/"]+/namespaces/([^/"]+)/([^/"]+)/([^/"]+)"|"(?:istio-ext-authz-)?ns\[([^\]"]+)\]-policy\[([^\]"]+)\]-rule`)
 
 func findSourceObjects(raw []byte) (out []string) {
 	for _, m := range sourceObjectPattern.FindAllSubmatch(raw, -1) {

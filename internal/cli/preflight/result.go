@@ -49,7 +49,9 @@ type Finding struct {
 
 // Check compiles the configuration as a waypoint would that has these extensions.
 func Check(d *Dump, extensions []extend.Extension) (*Result, error) {
-	report, findings, err := waypoint.DryRun(waypoint.Config{Node: d.Node, Compressors: brotli.Libraries(), Extensions: extensions}, d.Resources)
+	report, findings, err := waypoint.DryRun(waypoint.Config{
+		Node: d.Node, Compressors: brotli.Libraries(), Extensions: extensions,
+	}, d.Resources)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +76,10 @@ func Check(d *Dump, extensions []extend.Extension) (*Result, error) {
 		if f.Class > xdsfields.Inert {
 			p := resourcePart{f.TypeURL, f.Name, f.Part}
 			failsClosed[p] = failsClosed[p] || f.Class == xdsfields.FailClosed
-			add(cmp.Or(f.Part, f.Name), Finding{FailsClosed: f.Class == xdsfields.FailClosed, Setting: f.Path, Effect: f.Reason, ConfiguredBy: configuringObjects(f.Path, d.sourceObjects[p])})
+			add(cmp.Or(f.Part, f.Name), Finding{
+				FailsClosed: f.Class == xdsfields.FailClosed, Setting: f.Path, Effect: f.Reason,
+				ConfiguredBy: configuringObjects(f.Path, d.sourceObjects[p]),
+			})
 		}
 	}
 	for _, r := range report.Unapplied {
@@ -83,7 +88,9 @@ func Check(d *Dump, extensions []extend.Extension) (*Result, error) {
 			chain = name
 		}
 		if p := (resourcePart{r.TypeURL, r.Name, chain}); !failsClosed[p] { // its fields have not told already
-			add(cmp.Or(chain, r.Name), Finding{FailsClosed: true, Setting: r.Resource, Effect: r.Reason, ConfiguredBy: d.sourceObjects[p]})
+			add(cmp.Or(chain, r.Name), Finding{
+				FailsClosed: true, Setting: r.Resource, Effect: r.Reason, ConfiguredBy: d.sourceObjects[p],
+			})
 		}
 	}
 	r := &Result{}
@@ -98,7 +105,9 @@ func Check(d *Dump, extensions []extend.Extension) (*Result, error) {
 		add("", Finding{Setting: "Envoy is newer than this gowaypoint version", Effect: text})
 	}
 	for _, h := range slices.Sorted(maps.Keys(services)) {
-		slices.SortStableFunc(services[h], func(a, b Finding) int { return boolToInt(b.FailsClosed) - boolToInt(a.FailsClosed) })
+		slices.SortStableFunc(services[h], func(a, b Finding) int {
+			return boolToInt(b.FailsClosed) - boolToInt(a.FailsClosed)
+		})
 		r.Services = append(r.Services, Service{h, services[h]})
 	}
 	return r, nil

@@ -59,7 +59,8 @@ func (r *Result) Text() string {
 		b.WriteString(")\n")
 	}
 	same, differ, failClosed := r.Counts()
-	fmt.Fprintf(&b, "services: %d in total, %d unchanged, %d with differences, %d failing closed\n", same+differ+failClosed, same, differ, failClosed)
+	fmt.Fprintf(&b, "services: %d in total, %d unchanged, %d with differences, %d failing closed\n",
+		same+differ+failClosed, same, differ, failClosed)
 	return b.String()
 }
 
@@ -85,7 +86,8 @@ func formatFindings(list []Finding) string {
 // plain is text on one line.
 func stripControlChars(s string) string {
 	return strings.Map(func(r rune) rune {
-		if r < ' ' || r >= 0x7f && r < 0xa0 || r == '\u2028' || r == '\u2029' || r >= 0x202a && r <= 0x202e || r >= 0x2066 && r <= 0x2069 {
+		if r < ' ' || r >= 0x7f && r < 0xa0 || r == '\u2028' || r == '\u2029' || r >= 0x202a && r <= 0x202e ||
+			r >= 0x2066 && r <= 0x2069 {
 			return ' '
 		}
 		return r

@@ -140,7 +140,9 @@ func (p *Pod) NotReadyReason() NotReadyReason {
 		waiting, exit := c.State.Waiting, c.State.Terminated
 		switch {
 		case exit != nil && exit.ExitCode != 0:
-			return NotReadyReason{exit.Reason, fmt.Sprintf("container %s exited with code %d", c.Name, exit.ExitCode), true}
+			return NotReadyReason{
+				exit.Reason, fmt.Sprintf("container %s exited with code %d", c.Name, exit.ExitCode), true,
+			}
 		case waiting == nil, waiting.Reason == "ContainerCreating", waiting.Reason == "PodInitializing":
 		case c.LastState.Terminated != nil && waiting.Reason == "CrashLoopBackOff":
 			last := c.LastState.Terminated

@@ -43,9 +43,11 @@ func newFailureKey(f *diagnosis.FailureCount) failureKey {
 
 func newTotals() *counterTotals {
 	return &counterTotals{
-		since: time.Now(), routes: map[metrics.RouteKey]*routeTotals{}, policies: map[admin.PolicyDecisionCount]uint64{},
+		since: time.Now(), routes: map[metrics.RouteKey]*routeTotals{},
+		policies: map[admin.PolicyDecisionCount]uint64{},
 		failures: map[failureKey]diagnosis.FailureCount{}, causes: map[failures.Cause]string{},
-		callers: map[metrics.CallerKey]metrics.CallerCounts{}, applicationResponses: map[failureKey]diagnosis.FailureCount{},
+		callers:              map[metrics.CallerKey]metrics.CallerCounts{},
+		applicationResponses: map[failureKey]diagnosis.FailureCount{},
 	}
 }
 
@@ -158,7 +160,8 @@ func (t *counterTotals) snapshot() *admin.TopSnapshot {
 		out.Policies = append(out.Policies, p)
 	}
 	slices.SortFunc(out.Routes, func(a, b metrics.RouteCounts) int {
-		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route), cmp.Compare(a.Backend, b.Backend))
+		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route),
+			cmp.Compare(a.Backend, b.Backend))
 	})
 	slices.SortFunc(out.Policies, func(a, b admin.PolicyDecisionCount) int {
 		return cmp.Or(cmp.Compare(a.Policy, b.Policy), cmp.Compare(a.Action, b.Action),

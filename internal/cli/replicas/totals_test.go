@@ -35,7 +35,8 @@ func TestTotalsAddHistograms(t *testing.T) {
 	if len(got.Routes) != 1 || got.Routes[0].Requests != 100 || !reflect.DeepEqual(got.Routes[0].Durations, want) {
 		t.Errorf("routes = %+v, want 100 requests with durations %v", got.Routes, want)
 	}
-	if len(got.Policies) != 1 || got.Policies[0].Decisions != 600 || len(got.Failures) != 1 || got.Failures[0].Count != 600 {
+	if len(got.Policies) != 1 || got.Policies[0].Decisions != 600 || len(got.Failures) != 1 ||
+		got.Failures[0].Count != 600 {
 		t.Errorf("policies = %+v, failures = %+v; want 600 since the pods started", got.Policies, got.Failures)
 	}
 }

@@ -10,7 +10,9 @@ import (
 
 // Delete takes a waypoint away: first every label that leads to it, wherever it is, so that no request is lost, and then the Gateway. A Service that named
 // another one before names it again. Policies and extensions go on naming the Gateway, which does no harm: without any name they would hold for the whole namespace.
-func Delete(ctx context.Context, k kubectl.Command, f *NamespaceState, waypoint string) (steps []Step, notes []string, err error) {
+func Delete(
+	ctx context.Context, k kubectl.Command, f *NamespaceState, waypoint string,
+) (steps []Step, notes []string, err error) {
 	f.readExternalUsers(ctx, k, waypoint)
 	return f.planDelete(waypoint)
 }
@@ -70,11 +72,13 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 	g := f.findGateway(waypoint)
 	switch {
 	case g == nil && len(steps) == 0:
-		return nil, nil, fmt.Errorf("waypoint %s not found in namespace %s%s", waypoint, f.namespaceName(), existingWaypointsHint(f.waypointNames()))
+		return nil, nil, fmt.Errorf("waypoint %s not found in namespace %s%s", waypoint, f.namespaceName(),
+			existingWaypointsHint(f.waypointNames()))
 	case g == nil:
 		notes = append(notes, "Gateway "+waypoint+" does not exist, but labels still refer to it")
 	case g.Spec.GatewayClassName != waypointClass:
-		return nil, nil, fmt.Errorf("Gateway %s is not a waypoint: its class is %s", waypoint, g.Spec.GatewayClassName) //nolint:staticcheck // a kind's name
+		return nil, nil, fmt.Errorf("Gateway %s is not a waypoint: its class is %s", waypoint,
+			g.Spec.GatewayClassName) //nolint:staticcheck // a kind's name
 	default:
 		steps = append(steps, Step{
 			Args:   []string{"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", f.namespaceName()},

@@ -33,7 +33,8 @@ func (h *handover) addService(f *NamespaceState, s *kubeObject, to waypointRef, 
 	rest := f.fallbackWaypoint(s, to)
 	_, inheritsCanary := f.Namespace.Metadata.Labels[canaryLabel]
 	resumed := own == to && canary == rest && s.Metadata.Annotations[canaryWeightAnnotation] == "0"
-	if rest.namespace != f.namespaceName() || f.findGateway(rest.name) == nil || inheritsCanary || shared && canary != to && !resumed {
+	if rest.namespace != f.namespaceName() || f.findGateway(rest.name) == nil || inheritsCanary ||
+		shared && canary != to && !resumed {
 		return s, nil // There is no second waypoint, or the canary label is in use.
 	}
 	var state jsonObject

@@ -53,7 +53,8 @@ func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*N
 	}
 	f.addObjects(all.Items)
 	var root objectList
-	if err := k.Get(ctx, &root, "authorizationpolicies.security.istio.io,requestauthentications.security.istio.io", "-n", rootNamespace); err != nil {
+	if err := k.Get(ctx, &root, "authorizationpolicies.security.istio.io,requestauthentications.security.istio.io",
+		"-n", rootNamespace); err != nil {
 		f.crossNamespaceErrors = append(f.crossNamespaceErrors, err.Error())
 	} else if namespace != rootNamespace {
 		f.addObjects(root.Items)
@@ -65,7 +66,8 @@ func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*N
 // add puts objects where they belong.
 func (f *NamespaceState) addObjects(objects []kubeObject) {
 	lists := map[string]*[]kubeObject{
-		"Pod": &f.Pods, "Service": &f.Services, "Gateway": &f.gateways, "ServiceEntry": &f.meshEntries, "WorkloadEntry": &f.meshEntries,
+		"Pod": &f.Pods, "Service": &f.Services, "Gateway": &f.gateways, "ServiceEntry": &f.meshEntries,
+		"WorkloadEntry":       &f.meshEntries,
 		"AuthorizationPolicy": &f.policies, "RequestAuthentication": &f.policies, "NetworkPolicy": &f.networkPolicies,
 	}
 	for _, o := range objects {
@@ -81,7 +83,8 @@ func (f *NamespaceState) addObjects(objects []kubeObject) {
 func (f *NamespaceState) readExternalUsers(ctx context.Context, k kubectl.Command, waypoint string) {
 	for _, label := range []string{useWaypointLabel, canaryLabel} {
 		var all objectList
-		if err := k.Get(ctx, &all, "namespaces,services,serviceentries.networking.istio.io", "-A", "-l", label+"="+waypoint); err != nil {
+		if err := k.Get(ctx, &all, "namespaces,services,serviceentries.networking.istio.io", "-A", "-l",
+			label+"="+waypoint); err != nil {
 			f.crossNamespaceErrors = append(f.crossNamespaceErrors, err.Error())
 			return
 		}

@@ -65,10 +65,12 @@ func TestReadNamespace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f.namespaceWaypoint() != (waypointRef{"shop", "old"}) || len(f.extensions) != 1 || len(f.networkPolicies) != 1 || len(f.Pods) != 1 || f.findGateway("old") == nil {
+	if f.namespaceWaypoint() != (waypointRef{"shop", "old"}) || len(f.extensions) != 1 || len(f.networkPolicies) != 1 ||
+		len(f.Pods) != 1 || f.findGateway("old") == nil {
 		t.Errorf("%+v", f)
 	}
-	if len(f.extensionErrors) != 1 || !strings.Contains(f.extensionErrors[0], "telemetries.telemetry.istio.io is forbidden") {
+	if len(f.extensionErrors) != 1 ||
+		!strings.Contains(f.extensionErrors[0], "telemetries.telemetry.istio.io is forbidden") {
 		t.Errorf("%q", f.extensionErrors)
 	}
 }

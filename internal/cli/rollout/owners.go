@@ -38,7 +38,8 @@ func (f *NamespaceState) labelPods(pods []*kubeObject, waypoint string) (steps [
 		if key := templateOwner.Kind + templateOwner.Metadata.Name; done[key] {
 			continue
 		} else if done[key] = true; templateOwner.Kind == "Job" {
-			notes = append(notes, fmt.Sprintf("Job %s is left unchanged because a Job's pod template is immutable", templateOwner.Metadata.Name))
+			notes = append(notes, fmt.Sprintf("Job %s is left unchanged because a Job's pod template is immutable",
+				templateOwner.Metadata.Name))
 			continue
 		}
 		steps = append(steps, patchStep(templateOwner, nestUnder(path, meta)))
@@ -58,13 +59,16 @@ func nestUnder(path []string, value jsonObject) jsonObject {
 func (f *NamespaceState) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject, path []string, err error) {
 	at := pod
 	for {
-		i := slices.IndexFunc(at.Metadata.Owners, func(o ownerReference) bool { return o.Controller || len(at.Metadata.Owners) == 1 })
+		i := slices.IndexFunc(at.Metadata.Owners, func(o ownerReference) bool {
+			return o.Controller || len(at.Metadata.Owners) == 1
+		})
 		if i < 0 {
 			break
 		}
 		o := at.Metadata.Owners[i]
 		if o.Kind == "Node" {
-			return nil, nil, fmt.Errorf("Pod %s is a static pod: add the label to its manifest on the node", pod.Metadata.Name) //nolint:staticcheck // a kind's name
+			return nil, nil, fmt.Errorf("Pod %s is a static pod: add the label to its manifest on the node",
+				pod.Metadata.Name) //nolint:staticcheck // a kind's name
 		}
 		if at, err = f.getObject(ownerResourceName(o), o.Name); err != nil {
 			return nil, nil, fmt.Errorf("cannot read the owner of pod %s: %w", pod.Metadata.Name, err)
@@ -86,7 +90,8 @@ func (f *NamespaceState) findPodTemplate(pod *kubeObject) (templateOwner *kubeOb
 		return at, podTemplatePaths[0], nil
 	}
 	for _, path := range podTemplatePaths {
-		if parent, ok := lookupPath(all, path[:len(path)-1]...).(jsonObject); ok && (len(path) > 2 || parent[path[1]] != nil || strings.HasPrefix(at.APIVersion, "monitoring.coreos.com/")) {
+		if parent, ok := lookupPath(all, path[:len(path)-1]...).(jsonObject); ok &&
+			(len(path) > 2 || parent[path[1]] != nil || strings.HasPrefix(at.APIVersion, "monitoring.coreos.com/")) {
 			return at, path, nil
 		}
 	}

@@ -12,7 +12,8 @@ import (
 
 // extensionKinds can name a Gateway as policies do. An EnvoyFilter, a WasmPlugin or a TrafficExtension may be what refuses requests.
 var extensionKinds = []string{
-	"envoyfilters.networking.istio.io", "wasmplugins.extensions.istio.io", "trafficextensions.extensions.istio.io", "telemetries.telemetry.istio.io",
+	"envoyfilters.networking.istio.io", "wasmplugins.extensions.istio.io", "trafficextensions.extensions.istio.io",
+	"telemetries.telemetry.istio.io",
 }
 
 // entryKinds name a waypoint as Services and pods do.
@@ -50,7 +51,9 @@ func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, 
 
 // attach has whatever names the waypoints that objects go through name another one, too: a policy or a filter that names a Gateway holds for that Gateway
 // alone, and what it refuses would get through the other. These steps come before those that move traffic. Where that cannot be done, nothing moves.
-func (f *NamespaceState) retargetPolicies(to waypointRef, objects []*kubeObject) (steps []Step, notes []string, err error) {
+func (f *NamespaceState) retargetPolicies(
+	to waypointRef, objects []*kubeObject,
+) (steps []Step, notes []string, err error) {
 	var oldWaypoints []string // waypoints
 	for _, moved := range objects {
 		old := f.waypointOf(moved)
@@ -58,7 +61,8 @@ func (f *NamespaceState) retargetPolicies(to waypointRef, objects []*kubeObject)
 		case old == waypointRef{} || old == to:
 		case old.namespace != to.namespace:
 			return nil, nil, fmt.Errorf("%s uses a waypoint in namespace %s, whose policies cannot apply to a "+
-				"waypoint in namespace %s: remove the label %s first", moved.Metadata.Name, old.namespace, to.namespace, waypointNamespaceLabel)
+				"waypoint in namespace %s: remove the label %s first", moved.Metadata.Name, old.namespace, to.namespace,
+				waypointNamespaceLabel)
 		case !slices.Contains(oldWaypoints, old.name):
 			oldWaypoints = append(oldWaypoints, old.name)
 		}
@@ -75,7 +79,8 @@ func (f *NamespaceState) retargetPolicies(to waypointRef, objects []*kubeObject)
 		return nil, nil, err
 	}
 	for _, p := range slices.Concat(f.policies, f.extensions) {
-		if p.namespace() != to.namespace || p.targetsGateway(to.name) || !slices.ContainsFunc(oldWaypoints, p.targetsGateway) {
+		if p.namespace() != to.namespace || p.targetsGateway(to.name) ||
+			!slices.ContainsFunc(oldWaypoints, p.targetsGateway) {
 			continue
 		}
 		refs := append(p.targetRefs(), targetRef{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: to.name})
@@ -101,7 +106,9 @@ const maxTargetRefs = 16
 // its author can say.
 func (f *NamespaceState) checkNetworkPolicies(oldWaypoints []string, waypoint string) error {
 	policyIndex := func(gateway string) int {
-		return slices.IndexFunc(f.networkPolicies, func(p kubeObject) bool { return p.Spec.PodSelector.selectsGateway(gateway) })
+		return slices.IndexFunc(f.networkPolicies, func(p kubeObject) bool {
+			return p.Spec.PodSelector.selectsGateway(gateway)
+		})
 	}
 	for _, old := range oldWaypoints {
 		if i := policyIndex(old); i >= 0 && policyIndex(waypoint) < 0 {
@@ -115,14 +122,17 @@ func (f *NamespaceState) checkNetworkPolicies(oldWaypoints []string, waypoint st
 
 // names tells whether a selector chooses the pods of one waypoint by its name.
 func (s *podSelector) selectsGateway(gateway string) bool {
-	return s.MatchLabels[gatewayNameLabel] == gateway || slices.ContainsFunc(s.MatchExpressions, func(e matchExpression) bool {
-		return e.Key == gatewayNameLabel && e.Operator == "In" && slices.Contains(e.Values, gateway)
-	})
+	return s.MatchLabels[gatewayNameLabel] == gateway ||
+		slices.ContainsFunc(s.MatchExpressions, func(e matchExpression) bool {
+			return e.Key == gatewayNameLabel && e.Operator == "In" && slices.Contains(e.Values, gateway)
+		})
 }
 
 // names tells whether a policy or an extension names a Gateway.
 func (o *kubeObject) targetsGateway(gateway string) bool {
-	return slices.ContainsFunc(o.targetRefs(), func(r targetRef) bool { return r.Kind == "Gateway" && r.Name == gateway })
+	return slices.ContainsFunc(o.targetRefs(), func(r targetRef) bool {
+		return r.Kind == "Gateway" && r.Name == gateway
+	})
 }
 
 // targets are what a policy or an extension names; targetRef is the older way to name one.

@@ -18,14 +18,17 @@ var gatewayTargetingObjects = []string{
 
 // What a policy or a filter refuses at the waypoint that a Service leaves is refused at the new one, too, before anything moves.
 func TestApplyRetargetsPoliciesFirst(t *testing.T) {
-	const both = `"targetRefs":[` + gatewayRefJSON + `,{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"cart-waypoint"}]}}'` + "\n"
+	const both = `"targetRefs":[` + gatewayRefJSON +
+		`,{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"cart-waypoint"}]}}'` + "\n"
 	const attached = `patch authorizationpolicy.security.istio.io gateway -n shop --type merge -p '{"spec":{` + both +
-		`patch requestauthentication.security.istio.io login -n shop --type merge -p '{"spec":{"targetRef":null,` + both +
+		`patch requestauthentication.security.istio.io login -n shop --type merge -p '{"spec":{"targetRef":null,` +
+		both +
 		`patch envoyfilter.networking.istio.io lua -n shop --type merge -p '{"spec":{` + both
 	f := shopState(t, "waypoint", gatewayTargetingObjects...)
 	o := Options{Account: "cart", For: "service", Percent: 100}
 	steps, notes, err := Apply(f, o)
-	if got := mutatingCommands(steps); err != nil || !strings.HasPrefix(got, attached+"apply") || !strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
+	if got := mutatingCommands(steps); err != nil || !strings.HasPrefix(got, attached+"apply") ||
+		!strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
 		t.Errorf("%v\n%s\n%q", err, got, notes)
 	}
 	if lost, err := f.UnenforcedAfter(steps); err != nil || len(lost) > 0 {
@@ -41,17 +44,22 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 // A Service does not leave its waypoint as long as something that holds there cannot be made to hold at the new one.
 func TestRolloutFailsIfProtectionWouldBeLost(t *testing.T) {
 	for want, change := range map[string]func(*NamespaceState){
-		"waypoint in namespace infra": func(f *NamespaceState) { f.Namespace.Metadata.Labels[waypointNamespaceLabel] = "infra" },
-		"cannot read all resources":   func(f *NamespaceState) { f.extensionErrors = []string{"forbidden"} },
+		"waypoint in namespace infra": func(f *NamespaceState) {
+			f.Namespace.Metadata.Labels[waypointNamespaceLabel] = "infra"
+		},
+		"cannot read all resources": func(f *NamespaceState) { f.extensionErrors = []string{"forbidden"} },
 		"Istio's maximum of 16 targetRefs": func(f *NamespaceState) {
-			f.extensions = parseState(t, `{"kind":"EnvoyFilter","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[`+gatewayRefJSON+strings.Repeat(`,{"kind":"Service","name":"x"}`, 15)+`]}}`).extensions
+			f.extensions = parseState(t,
+				`{"kind":"EnvoyFilter","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[`+
+					gatewayRefJSON+strings.Repeat(`,{"kind":"Service","name":"x"}`, 15)+`]}}`).extensions
 		},
 		"NetworkPolicy web restricts access": func(f *NamespaceState) {
 			f.networkPolicies = parseState(t, `{"kind":"NetworkPolicy","metadata":{"name":"all"}}
 {"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchLabels":{"gateway.networking.k8s.io/gateway-name":"waypoint"}}}}`).networkPolicies
 		},
 	} {
-		f := shopState(t, "waypoint", `{"kind":"Gateway","metadata":{"name":"cart-waypoint","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
+		f := shopState(t, "waypoint",
+			`{"kind":"Gateway","metadata":{"name":"cart-waypoint","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
 		change(f)
 		for _, percent := range []int{10, 100} {
 			o := Options{Account: "cart", For: "service", Percent: percent}
@@ -68,7 +76,8 @@ func TestRolloutFailsIfProtectionWouldBeLost(t *testing.T) {
 	if _, _, err := Apply(f, Options{Account: "cart", For: "service", Percent: 100}); err != nil {
 		t.Errorf("who leaves no waypoint loses nothing: %v", err)
 	}
-	f = shopState(t, "waypoint", `{"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchExpressions":[{"key":"gateway.networking.k8s.io/gateway-name","operator":"In","values":["waypoint","cart-waypoint"]}]}}}`)
+	f = shopState(t, "waypoint",
+		`{"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchExpressions":[{"key":"gateway.networking.k8s.io/gateway-name","operator":"In","values":["waypoint","cart-waypoint"]}]}}}`)
 	if _, _, err := Apply(f, Options{Account: "cart", For: "service", Percent: 100}); err != nil {
 		t.Error(err)
 	}
@@ -78,14 +87,16 @@ func TestDeleteRestoresPodWaypoint(t *testing.T) {
 	f := shopState(t, "")
 	f.Pods[0].Metadata.Labels[useWaypointLabel] = "old"
 	steps, _, err := Apply(f, Options{Account: "cart", For: "workload", Percent: 100})
-	if got := mutatingCommands(steps); err != nil || !strings.Contains(got, `{"annotations":{"gowaypoint.io/waypoint-before":"old"},"labels":{"istio.io/use-waypoint":"cart-waypoint"}}`) {
+	if got := mutatingCommands(steps); err != nil || !strings.Contains(got,
+		`{"annotations":{"gowaypoint.io/waypoint-before":"old"},"labels":{"istio.io/use-waypoint":"cart-waypoint"}}`) {
 		t.Errorf("%v\n%s", err, got)
 	}
 	f = stateAfter(t, f, steps)
 	f.Pods[0].Metadata.Labels[useWaypointLabel] = "cart-waypoint"
 	f.Pods[0].Metadata.Annotations = map[string]string{previousWaypointAnnotation: "old"}
 	steps, _, err = f.planDelete("cart-waypoint")
-	if got := mutatingCommands(steps); err != nil || !strings.Contains(got, `patch deployment cart -n shop --type merge -p '{"spec":{"template":{"metadata":{"annotations":{"gowaypoint.io/waypoint-before":null},"labels":{"istio.io/use-waypoint":"old"}}}}}'`) {
+	if got := mutatingCommands(steps); err != nil || !strings.Contains(got,
+		`patch deployment cart -n shop --type merge -p '{"spec":{"template":{"metadata":{"annotations":{"gowaypoint.io/waypoint-before":null},"labels":{"istio.io/use-waypoint":"old"}}}}}'`) {
 		t.Errorf("%v\n%s", err, got)
 	}
 }

@@ -128,7 +128,9 @@ type readinessCondition struct {
 func (f *NamespaceState) awaitImageStep(p waypointRef, image *string) Step {
 	timeout := cmp.Or(f.Timeout, DefaultTimeout)
 	return Step{
-		Args:      []string{"rollout", "status", "-n", p.namespace, "deployment/" + p.name, "--timeout=" + timeout.String()},
+		Args: []string{
+			"rollout", "status", "-n", p.namespace, "deployment/" + p.name, "--timeout=" + timeout.String(),
+		},
 		readiness: &readinessCondition{waypoint: p, image: image, timeout: timeout},
 	}
 }
@@ -188,7 +190,9 @@ func (r *readinessCondition) check(w *waypointWorkload) readinessState {
 	case d.Spec.Replicas == 0:
 		return readinessState{message: "its Deployment is scaled to 0 replicas", hint: "Scale it up.", failing: true}
 	case d.isRolledOut() && ready > 0:
-		return readinessState{done: true, message: fmt.Sprintf("ready pods: %d, image %s", ready, d.Spec.Template.Image())}
+		return readinessState{
+			done: true, message: fmt.Sprintf("ready pods: %d, image %s", ready, d.Spec.Template.Image()),
+		}
 	case d.creationError() != "":
 		return readinessState{message: "its pods cannot be created: " + d.creationError(), failing: true}
 	}
@@ -196,7 +200,8 @@ func (r *readinessCondition) check(w *waypointWorkload) readinessState {
 	for i := range w.pods {
 		p := &w.pods[i]
 		// A pod of an earlier, failed attempt is about to be replaced.
-		outdated := d != nil && p.Metadata.Annotations[proxyImageAnnotation] != d.Spec.Template.Metadata.Annotations[proxyImageAnnotation]
+		outdated := d != nil &&
+			p.Metadata.Annotations[proxyImageAnnotation] != d.Spec.Template.Metadata.Annotations[proxyImageAnnotation]
 		if p.Ready() || p.Terminating() || outdated || state.failing {
 			continue
 		}
@@ -211,7 +216,9 @@ func (r *readinessCondition) check(w *waypointWorkload) readinessState {
 
 // await polls the waypoint until it meets the condition, and reports each
 // change of its state to log.
-func (r *readinessCondition) await(ctx context.Context, read func(context.Context) (*waypointWorkload, error), log io.Writer) error {
+func (r *readinessCondition) await(
+	ctx context.Context, read func(context.Context) (*waypointWorkload, error), log io.Writer,
+) error {
 	start, healthyAt, last := time.Now(), time.Now(), ""
 	for {
 		w, err := read(ctx)
@@ -236,7 +243,8 @@ func (r *readinessCondition) await(ctx context.Context, read func(context.Contex
 		stuck := time.Since(healthyAt) >= failureGracePeriod && !slices.ContainsFunc(w.pods, isUnschedulable)
 		if stuck || time.Since(start) >= r.timeout {
 			return fmt.Errorf("waypoint %s is not ready after %v: %s\n%s", r.waypoint,
-				time.Since(start).Round(time.Second), state.message, cmp.Or(state.hint, "Check the Deployment's events."))
+				time.Since(start).Round(time.Second), state.message,
+				cmp.Or(state.hint, "Check the Deployment's events."))
 		}
 		select {
 		case <-ctx.Done():

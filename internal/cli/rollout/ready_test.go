@@ -61,10 +61,16 @@ func TestAwaitReadiness(t *testing.T) {
 	}{
 		{"ready", newTestWorkload(t, "a/new", "a/new", readyStatus), false, 0, "<nil>"},
 		{"no Deployment", &waypointWorkload{}, false, DefaultTimeout, "no Deployment"},
-		{"not updated", newTestWorkload(t, "a/old", "a/old", readyStatus), false, DefaultTimeout, "still has image a/old"},
+		{
+			"not updated", newTestWorkload(t, "a/old", "a/old", readyStatus), false, DefaultTimeout,
+			"still has image a/old",
+		},
 		{"slow", newTestWorkload(t, "a/new", "a/new", creatingStatus), false, DefaultTimeout, "ContainerCreating"},
 		{"no node", newTestWorkload(t, "a/new", "a/new", noNodeStatus), false, DefaultTimeout, "Unschedulable"},
-		{"crash", newTestWorkload(t, "a/new", "a/new", crashingStatus), false, failureGracePeriod, "code 137 (OOMKilled)"},
+		{
+			"crash", newTestWorkload(t, "a/new", "a/new", crashingStatus), false, failureGracePeriod,
+			"code 137 (OOMKilled)",
+		},
 		{
 			"only the old pod is ready", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus),
 			false, failureGracePeriod, "ImagePullBackOff: not found",
@@ -73,13 +79,20 @@ func TestAwaitReadiness(t *testing.T) {
 			"an earlier attempt failed", newTestWorkload(t, "a/new", "a/typo", noImageStatus, "a/new", creatingStatus),
 			false, DefaultTimeout, "ContainerCreating",
 		},
-		{"fallback in a rollout", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus), true, 0, "<nil>"},
-		{"fallback is down", newTestWorkload(t, "a/new", "a/new", noImageStatus), true, failureGracePeriod, "ImagePullBackOff"},
+		{
+			"fallback in a rollout", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus),
+			true, 0, "<nil>",
+		},
+		{
+			"fallback is down", newTestWorkload(t, "a/new", "a/new", noImageStatus), true, failureGracePeriod,
+			"ImagePullBackOff",
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := readinessCondition{image: new("a/new"), isFallback: c.fallback, timeout: DefaultTimeout}
 			start := time.Now()
-			err := r.await(t.Context(), func(context.Context) (*waypointWorkload, error) { return c.workload, nil }, io.Discard)
+			err := r.await(t.Context(),
+				func(context.Context) (*waypointWorkload, error) { return c.workload, nil }, io.Discard)
 			if took := time.Since(start); took != c.after || !strings.Contains(fmt.Sprint(err), c.want) {
 				t.Errorf("%s: returned %v after %v, want %q after %v", c.name, err, took, c.want, c.after)
 			}
@@ -100,7 +113,9 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 	} {
 		plan := map[string]func(*NamespaceState, Options) ([]Step, []string, error){
 			"apply": Apply, "canary": Canary,
-			"delete": func(f *NamespaceState, _ Options) ([]Step, []string, error) { return f.planDelete("cart-waypoint") },
+			"delete": func(f *NamespaceState, _ Options) ([]Step, []string, error) {
+				return f.planDelete("cart-waypoint")
+			},
 		}[c.command]
 		steps, _, err := plan(f, Options{Account: "cart", For: "service", Image: "a/b", Percent: c.percent})
 		var awaited []string
@@ -147,7 +162,8 @@ func TestHandoverKeepsWaypointsConfigured(t *testing.T) {
 			interrupted := stateAfter(t, f, steps[:i])
 			states = append(states, interrupted.cartRouting())
 			again, _, err := Apply(interrupted, o)
-			if got := stateAfter(t, interrupted, again).cartRouting(); err != nil || !strings.HasSuffix(c.want, "| "+got) {
+			if got := stateAfter(t, interrupted, again).cartRouting(); err != nil ||
+				!strings.HasSuffix(c.want, "| "+got) {
 				t.Errorf("%d%%: rerunning after step %d leads to %q (error %v)", c.percent, i, got, err)
 			}
 		}

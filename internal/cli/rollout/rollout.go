@@ -53,11 +53,13 @@ func (o *Options) resolveWaypoint(f *NamespaceState) (waypointRef, error) {
 		o.Waypoint = WaypointName(o.Account)
 	}
 	if len(o.Waypoint) > maxNameLength || !serviceNamePattern.MatchString(o.Waypoint) || o.Waypoint == "none" {
-		return waypointRef{}, fmt.Errorf("invalid waypoint name %q: must start with a letter and have at most %d lowercase "+
-			"letters, digits and dashes", o.Waypoint, maxNameLength)
+		return waypointRef{},
+			fmt.Errorf("invalid waypoint name %q: must start with a letter and have at most %d lowercase "+
+				"letters, digits and dashes", o.Waypoint, maxNameLength)
 	}
 	if g := f.findGateway(o.Waypoint); g != nil && g.Spec.GatewayClassName != waypointClass {
-		return waypointRef{}, fmt.Errorf("Gateway %s already exists and is not a waypoint: its class is %s", o.Waypoint, g.Spec.GatewayClassName) //nolint:staticcheck // a kind's name
+		return waypointRef{}, fmt.Errorf("Gateway %s already exists and is not a waypoint: its class is %s", o.Waypoint,
+			g.Spec.GatewayClassName) //nolint:staticcheck // a kind's name
 	}
 	return waypointRef{f.namespaceName(), o.Waypoint}, nil
 }
@@ -68,7 +70,8 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 		return nil, nil, fmt.Errorf("invalid --for value %q: must be service, workload or all", o.For)
 	}
 	if o.Image != "" && !strings.Contains(o.Image, "/") {
-		return nil, nil, fmt.Errorf("image name %s must contain a slash; otherwise Istio ignores it and runs Envoy", o.Image)
+		return nil, nil,
+			fmt.Errorf("image name %s must contain a slash; otherwise Istio ignores it and runs Envoy", o.Image)
 	}
 	to, err := o.resolveWaypoint(f)
 	if err != nil {
@@ -95,7 +98,8 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 	}
 	var pods []*kubeObject
 	for i := range f.Pods {
-		if p := &f.Pods[i]; o.For != "service" && p.serviceAccount() == o.Account && p.Metadata.Labels[gatewayNameLabel] == "" {
+		if p := &f.Pods[i]; o.For != "service" && p.serviceAccount() == o.Account &&
+			p.Metadata.Labels[gatewayNameLabel] == "" {
 			pods = append(pods, p)
 		}
 	}
@@ -157,7 +161,8 @@ func (f *NamespaceState) shiftTraffic(services []*kubeObject, to waypointRef, pe
 // servicesOf are the Services that lead to pods of an account.
 func (f *NamespaceState) servicesForAccount(account string) (services []*kubeObject, notes []string, err error) {
 	if !slices.Contains(f.serviceAccounts(), account) {
-		return nil, nil, fmt.Errorf("no pod in namespace %s uses service account %s; service accounts in use: %s", f.namespaceName(), account, strings.Join(f.serviceAccounts(), ", "))
+		return nil, nil, fmt.Errorf("no pod in namespace %s uses service account %s; service accounts in use: %s",
+			f.namespaceName(), account, strings.Join(f.serviceAccounts(), ", "))
 	}
 	for i := range f.Services {
 		s := &f.Services[i]
@@ -197,10 +202,16 @@ func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (S
 	}
 	manifest := jsonObject{
 		"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": meta,
-		"spec": jsonObject{"gatewayClassName": waypointClass, "listeners": []jsonObject{{"name": "mesh", "port": 15008, "protocol": "HBONE"}}},
+		"spec": jsonObject{
+			"gatewayClassName": waypointClass,
+			"listeners":        []jsonObject{{"name": "mesh", "port": 15008, "protocol": "HBONE"}},
+		},
 	}
 	b, err := yaml.Marshal(manifest)
-	return Step{Args: []string{"apply", "-f", "-"}, Stdin: string(b), change: &objectChange{"Gateway", f.namespaceName(), o.Waypoint, manifest}}, err
+	return Step{
+		Args: []string{"apply", "-f", "-"}, Stdin: string(b),
+		change: &objectChange{"Gateway", f.namespaceName(), o.Waypoint, manifest},
+	}, err
 }
 
 // revision is that of the istiod which looks after the Services' waypoint today: another one would not look at the new Gateway. A label of the namespace
@@ -248,7 +259,8 @@ func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err err
 			return nil, nil, err
 		}
 		var image *string
-		if g := f.findGateway(to.name); !g.isSelfManaged() && strings.Contains(g.Metadata.Annotations[proxyImageAnnotation], "/") {
+		if g := f.findGateway(to.name); !g.isSelfManaged() &&
+			strings.Contains(g.Metadata.Annotations[proxyImageAnnotation], "/") {
 			image = new(g.Metadata.Annotations[proxyImageAnnotation])
 		}
 		notes, steps = append(notes, more...), append(steps, f.awaitImageStep(to, image), awaitProgrammedStep(to))

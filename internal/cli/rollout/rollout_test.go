@@ -118,11 +118,15 @@ func (f *NamespaceState) cartRouting() string {
 func TestCommandsWorkInAnyOrder(t *testing.T) {
 	for _, start := range []string{"waypoint", ""} {
 		for _, story := range []string{
-			"apply 0: START | canary 10: START 10% cart-waypoint | canary 100: cart-waypoint | canary 0: START | delete: START",
-			"apply 100: cart-waypoint | canary 10: START 10% cart-waypoint | canary 50: START 50% cart-waypoint | canary 0: START",
-			"apply 10: START 10% cart-waypoint | apply 100: cart-waypoint | apply 0: START | canary 100: cart-waypoint | delete: START",
+			"apply 0: START | canary 10: START 10% cart-waypoint | canary 100: cart-waypoint | canary 0: START | " +
+				"delete: START",
+			"apply 100: cart-waypoint | canary 10: START 10% cart-waypoint | canary 50: START 50% cart-waypoint | " +
+				"canary 0: START",
+			"apply 10: START 10% cart-waypoint | apply 100: cart-waypoint | apply 0: START | canary 100: " +
+				"cart-waypoint | delete: START",
 			"apply 10: START 10% cart-waypoint | delete: START | apply 100: cart-waypoint",
-			"canary 100: refused | apply 100: cart-waypoint | apply 100: cart-waypoint | delete: START | delete: refused",
+			"canary 100: refused | apply 100: cart-waypoint | apply 100: cart-waypoint | delete: START | " +
+				"delete: refused",
 		} {
 			f := shopState(t, start)
 			for _, one := range strings.Split(story, " | ") {
@@ -155,14 +159,16 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 				lost, err := f.UnenforcedAfter(steps)
 				next := stateAfter(t, f, steps)
 				if got := next.cartRouting(); err != nil || got != want {
-					t.Errorf("%s (from %q): %s leads to %q, want %q: %v\n%s", story, start, command, got, want, err, mutatingCommands(steps))
+					t.Errorf("%s (from %q): %s leads to %q, want %q: %v\n%s", story, start, command, got, want, err,
+						mutatingCommands(steps))
 				}
 				if leaves := f.cartRouting() != "" && next.cartRouting() == ""; (len(lost) > 0) != leaves {
 					t.Errorf("%s (from %q): %s loses %v", story, start, command, lost)
 				}
 				f = next
 			}
-			if labels := fmt.Sprint(f.Services[0].Metadata); strings.HasSuffix(story, "delete: START") && strings.Contains(labels, "cart-waypoint") {
+			if labels := fmt.Sprint(f.Services[0].Metadata); strings.HasSuffix(story, "delete: START") &&
+				strings.Contains(labels, "cart-waypoint") {
 				t.Errorf("%s leaves %s", story, labels)
 			}
 		}
@@ -181,10 +187,12 @@ func TestUnenforcedAfter(t *testing.T) {
 	}
 	f := shopState(t, "waypoint")
 	steps, _, err := f.planDelete("waypoint")
-	if got := loses(f, steps); err != nil || !strings.Contains(got, "AuthorizationPolicy shop/read for Service shop/cart") {
+	if got := loses(f, steps); err != nil ||
+		!strings.Contains(got, "AuthorizationPolicy shop/read for Service shop/cart") {
 		t.Errorf("the namespace's waypoint is deleted, and loses %s, %v", got, err)
 	}
-	if got := mutatingCommands(steps); !strings.Contains(got, "label namespace shop --overwrite istio.io/use-waypoint-") {
+	if got := mutatingCommands(steps); !strings.Contains(got,
+		"label namespace shop --overwrite istio.io/use-waypoint-") {
 		t.Errorf("the namespace's label stays:\n%s", got)
 	}
 	steps, _, err = Apply(f, Options{Account: "cart", For: "service", Percent: 100})
@@ -207,12 +215,14 @@ func TestDeleteRemovesOnlyMatchingLabels(t *testing.T) {
 		`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"own","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
 	f.externalUsers = []kubeObject{}
 	var other kubeObject
-	if err := json.Unmarshal([]byte(`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`), &other); err != nil {
+	if err := json.Unmarshal(
+		[]byte(`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`), &other); err != nil {
 		t.Fatal(err)
 	}
 	f.externalUsers = append(f.externalUsers, other)
 	steps, _, err := f.planDelete("own")
-	if got, want := mutatingCommands(steps), `annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0
+	if got, want := mutatingCommands(steps),
+		`annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0
 label service near -n shop --overwrite istio.io/use-waypoint-canary=waypoint
 patch service near -n shop --type merge -p '{"metadata":{"annotations":{"gowaypoint.io/waypoint-before":null,"istio.io/use-waypoint-canary-weight":"0"},"labels":{"istio.io/use-waypoint":null,"istio.io/use-waypoint-canary":"own"}}}'
 label service near -n shop --overwrite istio.io/use-waypoint-canary-
@@ -246,11 +256,13 @@ until kubectl get service cart -n shop -o 'jsonpath={.status.conditions[?(@.type
 until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.' | grep -qF 'attached to waypoint shop/cart-waypoint.'; do sleep 1; done`; strings.Join(got, "\n") != want {
 		t.Errorf("got\n%s", strings.Join(got, "\n"))
 	}
-	if !strings.Contains(steps[0].Stdin, "sidecar.istio.io/proxyImage: registry.example/waypoint:1") || !strings.Contains(notes[0], "also selects pods of service "+
-		"account web") {
+	if !strings.Contains(steps[0].Stdin, "sidecar.istio.io/proxyImage: registry.example/waypoint:1") ||
+		!strings.Contains(notes[0], "also selects pods of service "+
+			"account web") {
 		t.Errorf("%s\n%q", steps[0].Stdin, notes)
 	}
-	if _, _, err := Apply(shopState(t, ""), Options{Account: "card", For: "service"}); err == nil || !strings.Contains(err.Error(), "in use: cart, web") {
+	if _, _, err := Apply(shopState(t, ""), Options{Account: "card", For: "service"}); err == nil ||
+		!strings.Contains(err.Error(), "in use: cart, web") {
 		t.Error(err)
 	}
 }
@@ -271,9 +283,12 @@ func TestGatewayGetsRevisionLabel(t *testing.T) {
 func TestWaypointName(t *testing.T) {
 	long := strings.Repeat("a", 70)
 	seen := map[string]bool{}
-	for _, account := range []string{"cart", long, long + "b", "team.cart", "team-cart", "7up", strings.Repeat("a.", 100)} {
+	for _, account := range []string{
+		"cart", long, long + "b", "team.cart", "team-cart", "7up", strings.Repeat("a.", 100),
+	} {
 		name := WaypointName(account)
-		if len(name) > 63 || !serviceNamePattern.MatchString(name) || seen[name] || !strings.HasSuffix(name, "-waypoint") {
+		if len(name) > 63 || !serviceNamePattern.MatchString(name) || seen[name] ||
+			!strings.HasSuffix(name, "-waypoint") {
 			t.Errorf("%s: %s", account, name)
 		}
 		seen[name] = true
@@ -291,15 +306,19 @@ func TestWaypointName(t *testing.T) {
 // Labels of pods are changed where the outermost owner keeps them.
 func TestPodLabelIsSetOnOutermostOwner(t *testing.T) {
 	owned := func(apiVersion, kind, name string) string {
-		return fmt.Sprintf(`"ownerReferences":[{"apiVersion":%q,"kind":%q,"name":%q,"controller":true}]`, apiVersion, kind, name)
+		return fmt.Sprintf(`"ownerReferences":[{"apiVersion":%q,"kind":%q,"name":%q,"controller":true}]`,
+			apiVersion, kind, name)
 	}
 	all := map[string]string{
-		"ReplicaSet.v1.apps rs":                   `{"kind":"ReplicaSet","apiVersion":"apps/v1","metadata":{"name":"rs",` + owned("argoproj.io/v1alpha1", "Rollout", "r") + `}}`,
-		"Rollout.v1alpha1.argoproj.io r":          `{"kind":"Rollout","apiVersion":"argoproj.io/v1alpha1","metadata":{"name":"r"},"spec":{"template":{}}}`,
-		"ReplicaSet.v1.apps ref":                  `{"kind":"ReplicaSet","apiVersion":"apps/v1","metadata":{"name":"ref",` + owned("argoproj.io/v1alpha1", "Rollout", "ref") + `}}`,
-		"Rollout.v1alpha1.argoproj.io ref":        `{"kind":"Rollout","apiVersion":"argoproj.io/v1alpha1","metadata":{"name":"ref"},"spec":{"workloadRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"d"}}}`,
-		"deployment d":                            `{"kind":"Deployment","apiVersion":"apps/v1","metadata":{"name":"d"},"spec":{"template":{}}}`,
-		"Job.v1.batch j":                          `{"kind":"Job","apiVersion":"batch/v1","metadata":{"name":"j",` + owned("batch/v1", "CronJob", "night") + `}}`,
+		"ReplicaSet.v1.apps rs": `{"kind":"ReplicaSet","apiVersion":"apps/v1","metadata":{"name":"rs",` +
+			owned("argoproj.io/v1alpha1", "Rollout", "r") + `}}`,
+		"Rollout.v1alpha1.argoproj.io r": `{"kind":"Rollout","apiVersion":"argoproj.io/v1alpha1","metadata":{"name":"r"},"spec":{"template":{}}}`,
+		"ReplicaSet.v1.apps ref": `{"kind":"ReplicaSet","apiVersion":"apps/v1","metadata":{"name":"ref",` +
+			owned("argoproj.io/v1alpha1", "Rollout", "ref") + `}}`,
+		"Rollout.v1alpha1.argoproj.io ref": `{"kind":"Rollout","apiVersion":"argoproj.io/v1alpha1","metadata":{"name":"ref"},"spec":{"workloadRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"d"}}}`,
+		"deployment d":                     `{"kind":"Deployment","apiVersion":"apps/v1","metadata":{"name":"d"},"spec":{"template":{}}}`,
+		"Job.v1.batch j": `{"kind":"Job","apiVersion":"batch/v1","metadata":{"name":"j",` +
+			owned("batch/v1", "CronJob", "night") + `}}`,
 		"CronJob.v1.batch night":                  `{"kind":"CronJob","apiVersion":"batch/v1","metadata":{"name":"night"},"spec":{"jobTemplate":{"spec":{"template":{}}}}}`,
 		"StatefulSet.v1.apps p":                   `{"kind":"StatefulSet","apiVersion":"apps/v1","metadata":{"name":"p",` + owned("monitoring.coreos.com/v1", "Prometheus", "k8s") + `}}`,
 		"Prometheus.v1.monitoring.coreos.com k8s": `{"kind":"Prometheus","apiVersion":"monitoring.coreos.com/v1","metadata":{"name":"k8s"},"spec":{}}`,
@@ -315,7 +334,8 @@ func TestPodLabelIsSetOnOutermostOwner(t *testing.T) {
 		"v1 Node n1":             "is a static pod",
 	} {
 		o := strings.Fields(owner)
-		f := parseState(t, `{"kind":"Pod","metadata":{"name":"x",`+owned(o[0], o[1], o[2])+`},"spec":{"serviceAccountName":"cart"}}`)
+		f := parseState(t,
+			`{"kind":"Pod","metadata":{"name":"x",`+owned(o[0], o[1], o[2])+`},"spec":{"serviceAccountName":"cart"}}`)
 		f.getObject = fakeObjectGetter(all)
 		steps, _, err := Apply(f, Options{Account: "cart", For: "workload", Percent: 100})
 		if got := mutatingCommands(steps) + fmt.Sprint(err); !strings.Contains(got, want) {

@@ -78,7 +78,8 @@ func (r *Report) checkGateway(f *NamespaceState) bool {
 	switch g := f.findGateway(r.Gateway); {
 	case g == nil:
 		r.addCheck("gateway", Failed,
-			fmt.Sprintf("Gateway %s does not exist in namespace %s%s", r.Gateway, r.Namespace, existingWaypointsHint(f.waypointNames())),
+			fmt.Sprintf("Gateway %s does not exist in namespace %s%s", r.Gateway, r.Namespace,
+				existingWaypointsHint(f.waypointNames())),
 			"Check the name and the namespace (-n), or create the waypoint.")
 		return false
 	case g.Spec.GatewayClassName != waypointClass && !slices.ContainsFunc(g.Spec.Listeners, gatewayListener.isHBONE):
@@ -111,7 +112,8 @@ func (r *Report) checkWorkload(g *kubeObject, w *waypointWorkload) {
 	wanted, describe := 1, "Check istiod's log: the Gateway has no Deployment."
 	if d != nil {
 		wanted = d.Spec.Replicas
-		describe = fmt.Sprintf("Check its Deployment: kubectl describe deployment -n %s %s", r.Namespace, d.Metadata.Name)
+		describe = fmt.Sprintf("Check its Deployment: kubectl describe deployment -n %s %s", r.Namespace,
+			d.Metadata.Name)
 		r.RolloutInProgress = !d.isRolledOut()
 	}
 	if message := fmt.Sprintf("ready pods: %d of %d", ready, wanted); ready == 0 || ready < wanted {
@@ -130,9 +132,11 @@ func (r *Report) checkWorkload(g *kubeObject, w *waypointWorkload) {
 		case p.Ready():
 			images = append(images, p.Image())
 		case p.NotReadyReason().Failing:
-			r.addCheck("pod", Failed, "pod "+p.Name()+" is not ready: "+p.NotReadyReason().String(), p.Hint(r.Namespace))
+			r.addCheck("pod", Failed, "pod "+p.Name()+" is not ready: "+p.NotReadyReason().String(),
+				p.Hint(r.Namespace))
 		default:
-			r.addCheck("pod", Warning, "pod "+p.Name()+" is not ready yet: "+p.NotReadyReason().String(), p.Hint(r.Namespace))
+			r.addCheck("pod", Warning, "pod "+p.Name()+" is not ready yet: "+p.NotReadyReason().String(),
+				p.Hint(r.Namespace))
 		}
 	}
 	slices.Sort(images)

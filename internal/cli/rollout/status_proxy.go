@@ -57,7 +57,9 @@ func (p *proxyStatus) fetch(ctx context.Context, k kubectl.Command, namespace st
 	tunnel, err := k.Forward(ctx, namespace, "pod/"+p.pod, replicas.AdminPort)
 	if err == nil {
 		defer tunnel.Close()
-		return p.readEndpoints(func(path string) ([]byte, error) { return replicas.Fetch(ctx, "http://"+tunnel.Address+"/"+path) })
+		return p.readEndpoints(func(path string) ([]byte, error) {
+			return replicas.Fetch(ctx, "http://"+tunnel.Address+"/"+path)
+		})
 	}
 	if !kubectl.IsForbidden(err) {
 		return err
@@ -130,7 +132,8 @@ func (r *Report) checkProxies(proxies []*proxyStatus) {
 	for _, p := range proxies {
 		switch {
 		case kubectl.IsForbidden(p.err):
-			r.addCheck("proxy", Failed, "cannot query the pods: "+p.err.Error(), "Ask a cluster admin for this permission.")
+			r.addCheck("proxy", Failed, "cannot query the pods: "+p.err.Error(),
+				"Ask a cluster admin for this permission.")
 			return
 		case p.err != nil && !p.ready: // It may not have opened the port yet.
 		case p.err != nil:
@@ -144,8 +147,9 @@ func (r *Report) checkProxies(proxies []*proxyStatus) {
 	if requests > 0 {
 		r.addPassed("traffic", message)
 	} else if reached > 0 {
-		r.addCheck("traffic", Warning, message, "This is normal for new pods. Otherwise, check that the clients are in "+
-			"the ambient mesh.")
+		r.addCheck("traffic", Warning, message,
+			"This is normal for new pods. Otherwise, check that the clients are in "+
+				"the ambient mesh.")
 	}
 }
 
@@ -163,7 +167,8 @@ func (r *Report) checkProxy(p *proxyStatus) {
 		r.addCheck("proxy", Warning, pod+" runs Envoy "+p.version+", so its configuration is not checked",
 			"Check it with: istioctl proxy-status")
 	case p.top.NotReadyReason != "":
-		r.addCheck("proxy", failure, pod+" runs gowaypoint "+p.version+" and is not ready: "+p.top.NotReadyReason, r.logHint(p))
+		r.addCheck("proxy", failure,
+			pod+" runs gowaypoint "+p.version+" and is not ready: "+p.top.NotReadyReason, r.logHint(p))
 	default:
 		r.addPassed("proxy", pod+" runs gowaypoint "+p.version)
 	}
@@ -184,7 +189,8 @@ func (r *Report) checkProxy(p *proxyStatus) {
 	if p.top.ControlPlane.Connected {
 		r.addPassed("istiod", pod+" is connected to istiod")
 	} else {
-		r.addCheck("istiod", failure, strings.TrimSuffix(pod+" is not connected to istiod: "+p.top.ControlPlane.Error, ": "),
+		r.addCheck("istiod", failure,
+			strings.TrimSuffix(pod+" is not connected to istiod: "+p.top.ControlPlane.Error, ": "),
 			"Check that istiod is running and that the pod can reach it on port 15012.")
 	}
 	r.checkProblems(p)

@@ -35,14 +35,18 @@ func TestStatusOfTraffic(t *testing.T) {
 	for _, c := range []struct{ name, from, to, want string }{
 		{"healthy", "", "", ""},
 		{"namespace left the mesh", `"istio.io/dataplane-mode":"ambient",`, "", "enrollment=failed"},
-		{"pod opted out", `"labels":{"app":"cart"`, `"labels":{"istio.io/dataplane-mode":"none","app":"cart"`, "enrollment=failed"},
+		{
+			"pod opted out", `"labels":{"app":"cart"`, `"labels":{"istio.io/dataplane-mode":"none","app":"cart"`,
+			"enrollment=failed",
+		},
 		{"istio-cni is missing", `"enabled"`, `""`, "enrollment=failed"},
 		{"not labeled", `,"istio.io/use-waypoint":"waypoint"`, "", "binding=failed"},
 		{"binding rejected", `"status":"True"`, `"status":"False"`, "binding=failed"},
 		{"bound elsewhere", "shop/waypoint", "shop/waypoint-2", "binding=failed"},
 		{"waypoint for pods", `"labels":{}`, `"labels":{"istio.io/waypoint-for":"workload"}`, ""},
 		{
-			"client outside the mesh", "\n", `{"kind":"Pod","metadata":{"name":"client"},"status":{"phase":"Running"}}` + "\n",
+			"client outside the mesh", "\n",
+			`{"kind":"Pod","metadata":{"name":"client"},"status":{"phase":"Running"}}` + "\n",
 			"enrollment=warning",
 		},
 	} {
@@ -62,7 +66,10 @@ func TestStatusOfImages(t *testing.T) {
 	}{
 		{"healthy", "a/new", newTestWorkload(t, "a/new", "a/new", readyStatus), ""},
 		{"ignored annotation", "new", newTestWorkload(t, "a/old", "a/old", readyStatus), "image=failed"},
-		{"failed upgrade", "a/new", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus), "pod=failed image=failed"},
+		{
+			"failed upgrade", "a/new", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus),
+			"pod=failed image=failed",
+		},
 		{"no Deployment", "a/new", &waypointWorkload{}, "replicas=failed"},
 	} {
 		r, gateway := &Report{}, &kubeObject{}

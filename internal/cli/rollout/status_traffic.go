@@ -47,7 +47,8 @@ func (r *Report) checkTraffic(f *NamespaceState) (names []string) {
 	direct := 0
 	for i := range f.Pods {
 		p := &f.Pods[i]
-		if p.Metadata.Labels[gatewayNameLabel] != "" || p.Status.Phase != "Running" || p.Metadata.DeletionTimestamp != "" {
+		if p.Metadata.Labels[gatewayNameLabel] != "" || p.Status.Phase != "Running" ||
+			p.Metadata.DeletionTimestamp != "" {
 			continue
 		}
 		switch {
@@ -82,7 +83,8 @@ func (r *Report) checkBinding(o *kubeObject, own waypointRef) bool {
 	if o.namespace() != r.Namespace {
 		name += " in namespace " + o.namespace()
 	}
-	const hint = "Check the " + useWaypointLabel + " label, and the Gateway's " + waypointForLabel + " label and allowedRoutes."
+	const hint = "Check the " + useWaypointLabel + " label, and the Gateway's " + waypointForLabel +
+		" label and allowedRoutes."
 	claim, c := name+" uses the waypoint", o.findCondition(waypointBoundCondition)
 	rejected := c != nil && c.Status == "True" && !strings.Contains(c.Message+".", "waypoint "+here.String()+".")
 	if own != here {
@@ -127,10 +129,12 @@ func (r *Report) checkEnrollment(f *NamespaceState, backends, clients []*kubeObj
 		}
 	}
 	if len(outside) > 0 {
-		r.addCheck("enrollment", Failed, "pods behind the waypoint are not in the ambient mesh, so requests can bypass "+
-			"its policies: "+abbreviateNames(outside), hint)
+		r.addCheck("enrollment", Failed,
+			"pods behind the waypoint are not in the ambient mesh, so requests can bypass "+
+				"its policies: "+abbreviateNames(outside), hint)
 	} else if n := len(backends) - len(bypassing); n > 0 {
-		r.addPassed("enrollment", fmt.Sprintf("pods behind the waypoint in the ambient mesh: %d of %d", n, len(backends)))
+		r.addPassed("enrollment",
+			fmt.Sprintf("pods behind the waypoint in the ambient mesh: %d of %d", n, len(backends)))
 	}
 	for _, p := range clients {
 		if !f.isEnrolled(p) {

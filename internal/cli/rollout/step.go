@@ -117,7 +117,8 @@ func (s *Step) pollUntilMet(ctx context.Context, k kubectl.Command) error {
 		b, err := k.Run(ctx, "", s.Args...)
 		switch {
 		case ctx.Err() != nil:
-			return fmt.Errorf("timed out after %v waiting for istiod to apply the change: %s returned %q", istiodTimeout, k.CommandLine(s.Args...), last)
+			return fmt.Errorf("timed out after %v waiting for istiod to apply the change: %s returned %q",
+				istiodTimeout, k.CommandLine(s.Args...), last)
 		case err != nil:
 			return err
 		}
@@ -154,14 +155,21 @@ func metadataStep(verb, field string, o *kubeObject, values jsonObject) Step {
 			args = append(args, fmt.Sprintf("%s=%v", name, values[name]))
 		}
 	}
-	return Step{Args: args, change: &objectChange{o.Kind, o.Metadata.Namespace, o.Metadata.Name, jsonObject{"metadata": jsonObject{field: values}}}}
+	return Step{
+		Args: args, change: &objectChange{
+			o.Kind, o.Metadata.Namespace, o.Metadata.Name, jsonObject{"metadata": jsonObject{field: values}},
+		},
+	}
 }
 
 // patched changes more of an object.
 func patchStep(o *kubeObject, patch jsonObject) Step {
 	b, _ := json.Marshal(patch) // texts alone
 	return Step{
-		Args:   []string{"patch", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "--type", "merge", "-p", string(b)},
+		Args: []string{
+			"patch", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "--type", "merge",
+			"-p", string(b),
+		},
 		change: &objectChange{o.Kind, o.Metadata.Namespace, o.Metadata.Name, patch},
 	}
 }
@@ -178,13 +186,21 @@ func kubectlResourceType(o *kubeObject) string {
 
 // programmed waits until istiod has made a waypoint: whoever is sent to one that is not there goes around it, to the pods.
 func awaitProgrammedStep(p waypointRef) Step {
-	return Step{Args: []string{"wait", "-n", p.namespace, "--for=condition=Programmed", "gateway.gateway.networking.k8s.io/" + p.name, "--timeout=" + istiodTimeout.String()}}
+	return Step{
+		Args: []string{
+			"wait", "-n", p.namespace, "--for=condition=Programmed", "gateway.gateway.networking.k8s.io/" + p.name,
+			"--timeout=" + istiodTimeout.String(),
+		},
+	}
 }
 
 // bound waits until istiod has followed the labels of a Service: to a waypoint, or away from one.
 func awaitBindingStep(o *kubeObject, to waypointRef, unbound bool) Step {
 	return Step{
-		Args: []string{"get", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "-o", `jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.`},
+		Args: []string{
+			"get", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "-o",
+			`jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.`,
+		},
 		// istiod says "Successfully attached to waypoint shop/cart", perhaps with ". " and more behind it.
 		Until: &OutputCondition{Substring: "attached to waypoint " + to.String() + ".", Absent: unbound},
 	}

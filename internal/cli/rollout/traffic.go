@@ -7,7 +7,9 @@ import (
 
 // traffic makes the steps that send a share of a Service's connections through a waypoint: all with 100, none with 0, from wherever it is. The rest goes where
 // it went before. Both waypoints have to be there, which is asked before any label changes, and istiod has to have followed in the end.
-func (f *NamespaceState) serviceTrafficSteps(s *kubeObject, to waypointRef, percent int) (steps, after []Step, err error) {
+func (f *NamespaceState) serviceTrafficSteps(
+	s *kubeObject, to waypointRef, percent int,
+) (steps, after []Step, err error) {
 	own, named := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, shared := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
 	if shared && canary != to && percent > 0 {
@@ -25,10 +27,12 @@ func (f *NamespaceState) serviceTrafficSteps(s *kubeObject, to waypointRef, perc
 			labels[useWaypointLabel] = to.name
 		}
 		if _, kept := s.Metadata.Annotations[previousWaypointAnnotation]; named && own != to && !kept {
-			steps = append(steps, annotateStep(s, jsonObject{previousWaypointAnnotation: s.Metadata.Labels[useWaypointLabel]}))
+			steps = append(steps,
+				annotateStep(s, jsonObject{previousWaypointAnnotation: s.Metadata.Labels[useWaypointLabel]}))
 		}
 	case percent > 0 && rest == (waypointRef{}):
-		return nil, nil, fmt.Errorf("%s has no current waypoint to handle the remaining traffic: use 0%% or 100%%", describeObject(s))
+		return nil, nil, fmt.Errorf("%s has no current waypoint to handle the remaining traffic: use 0%% or 100%%",
+			describeObject(s))
 	case percent > 0:
 		steps = append(steps, annotateStep(s, jsonObject{canaryWeightAnnotation: strconv.Itoa(percent)})) // before the label, so that there is no moment with another share
 		if labels[canaryLabel] = to.name; canary == to {

@@ -48,7 +48,9 @@ func objectKey(kind, namespace, name string) string { return kind + " " + namesp
 
 func (f *NamespaceState) snapshot() objectSet {
 	s := objectSet{}
-	for _, list := range [][]kubeObject{{f.Namespace}, f.Pods, f.Services, f.meshEntries, f.gateways, f.policies, f.externalUsers} {
+	for _, list := range [][]kubeObject{
+		{f.Namespace}, f.Pods, f.Services, f.meshEntries, f.gateways, f.policies, f.externalUsers,
+	} {
 		for i := range list {
 			o := &list[i]
 			var all jsonObject
@@ -102,7 +104,13 @@ func (s objectSet) canaryVariants() []objectSet {
 		labels, _ := meta["labels"].(jsonObject)
 		if canary, ok := labels[canaryLabel].(string); ok && canary != "" && canary != "none" {
 			second = true
-			shared[key] = mergePatch(o, jsonObject{"metadata": jsonObject{"labels": jsonObject{useWaypointLabel: canary, waypointNamespaceLabel: labels[canaryNamespaceLabel]}}})
+			shared[key] = mergePatch(o, jsonObject{
+				"metadata": jsonObject{
+					"labels": jsonObject{
+						useWaypointLabel: canary, waypointNamespaceLabel: labels[canaryNamespaceLabel],
+					},
+				},
+			})
 		}
 	}
 	if second {

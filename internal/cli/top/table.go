@@ -38,7 +38,8 @@ func (w *Window) Table(rows int) string {
 			line("", "", "", "", "", fmt.Sprintf("… and %d more", len(w.Routes)-rows))
 			break
 		}
-		line(formatRate(r.Rate), formatPercent(r.ErrorRatio), formatRate(r.DeniedRate), formatMillis(r.P50), formatMillis(r.P99), formatRoute(&r))
+		line(formatRate(r.Rate), formatPercent(r.ErrorRatio), formatRate(r.DeniedRate), formatMillis(r.P50),
+			formatMillis(r.P99), formatRoute(&r))
 	}
 	if len(w.Routes) == 0 {
 		line("-", "-", "-", "-", "-", "no requests")

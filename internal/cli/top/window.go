@@ -56,7 +56,10 @@ type FailureStats struct {
 
 // Between makes the window from one look to a later one. What the later one has less of was counted anew in between.
 func NewWindow(from, to *admin.TopSnapshot) Window {
-	w := Window{Node: to.Node, At: to.At, Seconds: to.At.Sub(from.At).Seconds(), Routes: []RouteStats{}, Policies: []PolicyStats{}}
+	w := Window{
+		Node: to.Node, At: to.At, Seconds: to.At.Sub(from.At).Seconds(), Routes: []RouteStats{},
+		Policies: []PolicyStats{},
+	}
 	w.Replicas = to.Replicas
 	before := map[metrics.RouteKey]*metrics.RouteCounts{}
 	if from.Since.Equal(to.Since) {
@@ -69,7 +72,10 @@ func NewWindow(from, to *admin.TopSnapshot) Window {
 		if earlier == nil {
 			earlier = &metrics.RouteCounts{}
 		}
-		r := RouteStats{RouteKey: now.RouteKey, Requests: now.Requests - earlier.Requests, Errors: now.Errors - earlier.Errors, Denied: now.Denied - earlier.Denied}
+		r := RouteStats{
+			RouteKey: now.RouteKey, Requests: now.Requests - earlier.Requests, Errors: now.Errors - earlier.Errors,
+			Denied: now.Denied - earlier.Denied,
+		}
 		if r.Requests == 0 {
 			continue
 		}
@@ -132,7 +138,8 @@ func (w *Window) setPolicies(from, to *admin.TopSnapshot) {
 		return 1
 	}
 	slices.SortStableFunc(w.Policies, func(a, b PolicyStats) int {
-		return cmp.Or(cmp.Compare(denied(&a), denied(&b)), cmp.Compare(b.InWindow, a.InWindow), cmp.Compare(b.Decisions, a.Decisions))
+		return cmp.Or(cmp.Compare(denied(&a), denied(&b)), cmp.Compare(b.InWindow, a.InWindow),
+			cmp.Compare(b.Decisions, a.Decisions))
 	})
 }
 
@@ -142,7 +149,9 @@ func (w *Window) perSecond(n uint64) float64 { return float64(n) / max(w.Seconds
 func subtractCounts(now, earlier []metrics.DurationCount) []metrics.DurationCount {
 	out := slices.Clone(now)
 	for _, t := range earlier {
-		if i, ok := slices.BinarySearchFunc(out, t.Micros, func(d metrics.DurationCount, us uint64) int { return cmp.Compare(d.Micros, us) }); ok {
+		if i, ok := slices.BinarySearchFunc(out, t.Micros, func(d metrics.DurationCount, us uint64) int {
+			return cmp.Compare(d.Micros, us)
+		}); ok {
 			out[i].Count -= t.Count
 		}
 	}

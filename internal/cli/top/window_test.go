@@ -18,21 +18,31 @@ func TestWindowTable(t *testing.T) {
 		return metrics.RouteKey{Service: service, Port: 80, Route: route}
 	}
 	from := &admin.TopSnapshot{At: since, Since: since, Routes: []metrics.RouteCounts{
-		{RouteKey: key("cart.shop", "default"), Requests: 100, Denied: 50, Durations: []metrics.DurationCount{{Micros: 1000, Count: 50}}},
-		{RouteKey: key("quiet.shop", "default"), Requests: 7, Durations: []metrics.DurationCount{{Micros: 1000, Count: 7}}},
+		{
+			RouteKey: key("cart.shop", "default"), Requests: 100, Denied: 50,
+			Durations: []metrics.DurationCount{{Micros: 1000, Count: 50}},
+		},
+		{
+			RouteKey: key("quiet.shop", "default"), Requests: 7,
+			Durations: []metrics.DurationCount{{Micros: 1000, Count: 7}},
+		},
 	}, Policies: []admin.PolicyDecisionCount{
 		{Policy: "shop/read", Action: "ALLOW", Result: "allowed", Enforcement: "enforced", Decisions: 57},
 		{Policy: "shop/no-admin", Action: "DENY", Result: "denied", Enforcement: "enforced", Decisions: 3},
 	}}
-	to := &admin.TopSnapshot{Node: "waypoint~10.0.0.1~waypoint-1.shop~shop.svc.cluster.local", At: since.Add(10 * time.Second), Since: since, Routes: []metrics.RouteCounts{
-		{RouteKey: key("cart.shop", "default"), Requests: 700, Errors: 5, Denied: 150, Durations: []metrics.DurationCount{{Micros: 1000, Count: 545}, {Micros: 2_500_000, Count: 5}}},
-		from.Routes[1],
-		{RouteKey: key("pay.shop", "pay.0"), Requests: 2, Denied: 2},
-	}, Policies: []admin.PolicyDecisionCount{
-		{Policy: "none", Action: "ALLOW", Result: "denied", Enforcement: "dry_run", Decisions: 4},
-		{Policy: "shop/read", Action: "ALLOW", Result: "allowed", Enforcement: "enforced", Decisions: 557},
-		{Policy: "shop/no-admin", Action: "DENY", Result: "denied", Enforcement: "enforced", Decisions: 105},
-	}}
+	to := &admin.TopSnapshot{Node: "waypoint~10.0.0.1~waypoint-1.shop~shop.svc.cluster.local",
+		At: since.Add(10 * time.Second), Since: since, Routes: []metrics.RouteCounts{
+			{
+				RouteKey: key("cart.shop", "default"), Requests: 700, Errors: 5, Denied: 150,
+				Durations: []metrics.DurationCount{{Micros: 1000, Count: 545}, {Micros: 2_500_000, Count: 5}},
+			},
+			from.Routes[1],
+			{RouteKey: key("pay.shop", "pay.0"), Requests: 2, Denied: 2},
+		}, Policies: []admin.PolicyDecisionCount{
+			{Policy: "none", Action: "ALLOW", Result: "denied", Enforcement: "dry_run", Decisions: 4},
+			{Policy: "shop/read", Action: "ALLOW", Result: "allowed", Enforcement: "enforced", Decisions: 557},
+			{Policy: "shop/no-admin", Action: "DENY", Result: "denied", Enforcement: "enforced", Decisions: 105},
+		}}
 	w := NewWindow(from, to)
 	const want = `waypoint-1.shop  12:00:10  requests 60/s  errors 1.0 %  denied 10/s
 
@@ -61,7 +71,8 @@ func TestWindowTable(t *testing.T) {
 	if got := w.Table(1); got != short {
 		t.Errorf("got\n%s", got)
 	}
-	if len(w.Routes) != 2 || w.Routes[0].Requests != 600 || w.Routes[0].ErrorRatio != 0.01 || w.Routes[0].P50 != 1 || w.Routes[0].P99 != 1 {
+	if len(w.Routes) != 2 || w.Routes[0].Requests != 600 || w.Routes[0].ErrorRatio != 0.01 || w.Routes[0].P50 != 1 ||
+		w.Routes[0].P99 != 1 {
 		t.Errorf("%+v", w.Routes)
 	}
 }
@@ -70,10 +81,21 @@ func TestWindowTable(t *testing.T) {
 func TestTableListsCurrentFailuresFirst(t *testing.T) {
 	at := time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 	of := func(cause failures.Cause, cluster, reason string, n uint64) diagnosis.FailureCount {
-		return diagnosis.FailureCount{LogEntry: diagnosis.LogEntry{Cause: cause, Cluster: cluster, Reason: reason}, Count: n}
+		return diagnosis.FailureCount{
+			LogEntry: diagnosis.LogEntry{Cause: cause, Cluster: cluster, Reason: reason}, Count: n,
+		}
 	}
-	from := &admin.TopSnapshot{At: at, Failures: []diagnosis.FailureCount{of(failures.NoRoute, "", "no rule is for the request's path", 7), of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 2)}}
-	to := &admin.TopSnapshot{At: at.Add(10 * time.Second), Failures: []diagnosis.FailureCount{from.Failures[0], of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 52)}}
+	from := &admin.TopSnapshot{
+		At: at, Failures: []diagnosis.FailureCount{
+			of(failures.NoRoute, "", "no rule is for the request's path", 7),
+			of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 2),
+		},
+	}
+	to := &admin.TopSnapshot{
+		At: at.Add(10 * time.Second), Failures: []diagnosis.FailureCount{
+			from.Failures[0], of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 52),
+		},
+	}
 	w := NewWindow(from, to)
 	const want = `
   FAILURES/S  SINCE START  CAUSE

@@ -104,7 +104,9 @@ func (c *CA) Authenticate(ctx context.Context) (string, error) {
 }
 
 // CreateCertificate signs the key of a request. As with istiod, the identity is that of the token, whatever the request says.
-func (c *CA) CreateCertificate(ctx context.Context, req *securityv1.IstioCertificateRequest) (*securityv1.IstioCertificateResponse, error) {
+func (c *CA) CreateCertificate(
+	ctx context.Context, req *securityv1.IstioCertificateRequest,
+) (*securityv1.IstioCertificateResponse, error) {
 	id, err := c.Authenticate(ctx)
 	if err != nil {
 		return nil, err
@@ -138,7 +140,9 @@ func (c *CA) Issue(identity string) (tls.Certificate, error) {
 
 // IssueServer makes a certificate for a host name and 127.0.0.1, as istiod has for its own name.
 func (c *CA) IssueServer(host string) (tls.Certificate, error) {
-	return c.issue(&x509.Certificate{NotAfter: time.Now().Add(rootLifetime), DNSNames: []string{host}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}, "")
+	return c.issue(&x509.Certificate{
+		NotAfter: time.Now().Add(rootLifetime), DNSNames: []string{host}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+	}, "")
 }
 
 func (c *CA) issue(tmpl *x509.Certificate, identity string) (tls.Certificate, error) {

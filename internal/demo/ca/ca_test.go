@@ -69,7 +69,8 @@ func TestCertificateIdentityComesFromToken(t *testing.T) {
 	if left := time.Until(leaf.NotAfter); left > time.Hour || left < 59*time.Minute {
 		t.Errorf("valid for %s, asked for 1h", left)
 	}
-	if _, err := leaf.Verify(x509.VerifyOptions{Roots: c.Pool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err != nil {
+	if _, err := leaf.Verify(x509.VerifyOptions{Roots: c.Pool(),
+		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err != nil {
 		t.Error(err)
 	}
 }
@@ -89,7 +90,8 @@ func TestCreateCertificateRejectsBadRequests(t *testing.T) {
 	block, _ := pem.Decode([]byte(good.GetCsr()))
 	block.Bytes[len(block.Bytes)-1] ^= 1 // the signature
 	bad := &securityv1.IstioCertificateRequest{Csr: string(pem.EncodeToMemory(block))}
-	if _, err := c.CreateCertificate(withToken(c.NewToken(waypointIdentity)), bad); status.Code(err) != codes.InvalidArgument {
+	if _, err := c.CreateCertificate(withToken(c.NewToken(waypointIdentity)),
+		bad); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("a key that the sender does not have: %v", err)
 	}
 }

@@ -54,7 +54,8 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 	b := &builder{mesh: mesh, opts: o}
 	out := Resources{}
 	for _, l := range []*listenerv3.Listener{
-		b.connectTerminateListener(), b.mainInternalListener(), b.connectOriginateListener(), b.innerOriginateListener(), b.outerOriginateListener(),
+		b.connectTerminateListener(), b.mainInternalListener(), b.connectOriginateListener(),
+		b.innerOriginateListener(), b.outerOriginateListener(),
 	} {
 		out.add(xdsclient.TypeListener, l.GetName(), l)
 	}
@@ -73,7 +74,8 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 			for _, kind := range chainKinds(&s.Ports[i]) {
 				add(s, &s.Ports[i], kind, "", mesh.Endpoints(s))
 				for _, subset := range mesh.Subsets(s) {
-					add(s, &s.Ports[i], kind, subset.GetName(), manifests.SelectPods(mesh.Endpoints(s), subset.GetLabels()))
+					add(s, &s.Ports[i], kind, subset.GetName(),
+						manifests.SelectPods(mesh.Endpoints(s), subset.GetLabels()))
 				}
 			}
 		}

@@ -35,7 +35,8 @@ import (
 func (b *builder) httpChain(s *manifests.Service, p *manifests.Port) *listenerv3.FilterChain {
 	name := chainName(s, p.Number, "http")
 	m := b.httpConnectionManager(p.Number, b.serviceRoutes(name, s, p),
-		slices.Concat(b.pluginFilters(s, "AUTHN"), b.jwtFilters(s), b.pluginFilters(s, "AUTHZ"), b.compilePolicies(s, false).HTTPFilters()), b.pluginFilters(s, "STATS", ""))
+		slices.Concat(b.pluginFilters(s, "AUTHN"), b.jwtFilters(s), b.pluginFilters(s, "AUTHZ"),
+			b.compilePolicies(s, false).HTTPFilters()), b.pluginFilters(s, "STATS", ""))
 	if p.Protocol == manifests.HTTP2 {
 		m.Http2ProtocolOptions = &corev3.Http2ProtocolOptions{}
 	}
@@ -46,11 +47,16 @@ func (b *builder) httpChain(s *manifests.Service, p *manifests.Port) *listenerv3
 func (b *builder) directHTTPChain() *listenerv3.FilterChain {
 	m := b.httpConnectionManager(0, b.routeConfig("encap", 0, []*routev3.Route{b.defaultRoute("encap", "", 0)}, true),
 		slices.Concat(b.jwtFilters(nil), b.compilePolicies(nil, false).HTTPFilters()), nil)
-	return &listenerv3.FilterChain{Name: "direct-http", Filters: []*listenerv3.Filter{b.connectAuthorityFilter(), b.hcmFilter(m)}}
+	return &listenerv3.FilterChain{
+		Name: "direct-http", Filters: []*listenerv3.Filter{b.connectAuthorityFilter(), b.hcmFilter(m)},
+	}
 }
 
 func (b *builder) directTCPChain() *listenerv3.FilterChain {
-	return &listenerv3.FilterChain{Name: "direct-tcp", Filters: append([]*listenerv3.Filter{b.connectAuthorityFilter()}, b.tcpFilters("encap", b.compilePolicies(nil, true))...)}
+	return &listenerv3.FilterChain{
+		Name: "direct-tcp", Filters: append([]*listenerv3.Filter{b.connectAuthorityFilter()},
+			b.tcpFilters("encap", b.compilePolicies(nil, true))...),
+	}
 }
 
 func (b *builder) tcpChain(s *manifests.Service, p *manifests.Port) *listenerv3.FilterChain {
@@ -59,13 +65,18 @@ func (b *builder) tcpChain(s *manifests.Service, p *manifests.Port) *listenerv3.
 }
 
 func (b *builder) tcpFilters(cluster string, rules *istio.Rules) []*listenerv3.Filter {
-	out := []*listenerv3.Filter{b.networkFilter("istio.metadata_exchange", b.typedStruct("envoy.tcp.metadataexchange.config.MetadataExchange", map[string]any{
-		"protocol": "istio-peer-exchange", "enable_discovery": true,
-	}))}
+	out := []*listenerv3.Filter{
+		b.networkFilter("istio.metadata_exchange",
+			b.typedStruct("envoy.tcp.metadataexchange.config.MetadataExchange", map[string]any{
+				"protocol": "istio-peer-exchange", "enable_discovery": true,
+			})),
+	}
 	out = append(out, rules.NetworkFilters()...)
-	return append(out, b.networkFilter("istio.stats", istioStatsConfig()), b.networkFilter("envoy.filters.network.tcp_proxy", &tcpproxyv3.TcpProxy{
-		StatPrefix: cluster, ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: cluster}, AccessLog: b.accessLog(),
-	}))
+	return append(out, b.networkFilter("istio.stats", istioStatsConfig()),
+		b.networkFilter("envoy.filters.network.tcp_proxy", &tcpproxyv3.TcpProxy{
+			StatPrefix: cluster, ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: cluster},
+			AccessLog: b.accessLog(),
+		}))
 }
 
 // connectAuthority hands the original destination on to encap.
@@ -73,14 +84,19 @@ func (b *builder) connectAuthorityFilter() *listenerv3.Filter {
 	const key = "envoy.filters.listener.original_dst.local_ip"
 	v := filterStateValue(key, "%FILTER_STATE("+key+":PLAIN)%")
 	v.SharedWithUpstream = filterstatev3.FilterStateValue_ONCE
-	return b.networkFilter("connect_authority", &netfilterstatev3.Config{OnNewConnection: []*filterstatev3.FilterStateValue{v}})
+	return b.networkFilter("connect_authority",
+		&netfilterstatev3.Config{OnNewConnection: []*filterstatev3.FilterStateValue{v}})
 }
 
 // httpManager is the HCM of a port. Its filters stand in istiod's order: policy, what every waypoint has, late, telemetry.
-func (b *builder) httpConnectionManager(port uint16, routes *routev3.RouteConfiguration, policy, late []*hcmv3.HttpFilter) *hcmv3.HttpConnectionManager {
+func (b *builder) httpConnectionManager(
+	port uint16, routes *routev3.RouteConfiguration, policy, late []*hcmv3.HttpFilter,
+) *hcmv3.HttpConnectionManager {
 	filters := append(slices.Clip(policy),
 		b.httpFilter("envoy.filters.http.grpc_stats", &grpcstatsv3.FilterConfig{
-			EmitFilterState: true, PerMethodStatSpecifier: &grpcstatsv3.FilterConfig_StatsForAllMethods{StatsForAllMethods: wrapperspb.Bool(false)},
+			EmitFilterState: true, PerMethodStatSpecifier: &grpcstatsv3.FilterConfig_StatsForAllMethods{
+				StatsForAllMethods: wrapperspb.Bool(false),
+			},
 		}),
 		b.httpFilter("envoy.filters.http.fault", &faultv3.HTTPFault{}),
 		b.httpFilter("envoy.filters.http.cors", &corsv3.Cors{}),
@@ -93,8 +109,10 @@ func (b *builder) httpConnectionManager(port uint16, routes *routev3.RouteConfig
 		b.routerFilter(),
 	)
 	return &hcmv3.HttpConnectionManager{
-		StatPrefix: statPrefix(port), RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes}, HttpFilters: filters,
-		Tracing: b.tracingConfig(), ServerName: "istio-envoy", StreamIdleTimeout: durationpb.New(0), UseRemoteAddress: wrapperspb.Bool(false),
+		StatPrefix: statPrefix(port), RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes},
+		HttpFilters: filters,
+		Tracing:     b.tracingConfig(), ServerName: "istio-envoy", StreamIdleTimeout: durationpb.New(0),
+		UseRemoteAddress:  wrapperspb.Bool(false),
 		Proxy_100Continue: true, NormalizePath: wrapperspb.Bool(true),
 		UpgradeConfigs:               []*hcmv3.HttpConnectionManager_UpgradeConfig{{UpgradeType: "websocket"}},
 		PathWithEscapedSlashesAction: hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
@@ -112,11 +130,15 @@ func istioStatsConfig() *statsv1.PluginConfig {
 
 // logFields are the fields of the demo's access log, of which it prints a line for each request.
 var accessLogFields = map[string]any{
-	"request_id": "%REQ(X-REQUEST-ID)%", "method": "%REQ(:METHOD)%", "path": "%REQ(X-ENVOY-ORIGINAL-PATH?:PATH)%", "authority": "%REQ(:AUTHORITY)%",
-	"code": "%RESPONSE_CODE%", "details": "%RESPONSE_CODE_DETAILS%", "flags": "%RESPONSE_FLAGS%", "route": "%ROUTE_NAME%",
-	"principal": "%FILTER_STATE(io.istio.peer_principal:PLAIN)%", "source": "%DOWNSTREAM_REMOTE_ADDRESS%", "target": "%DOWNSTREAM_LOCAL_ADDRESS%",
+	"request_id": "%REQ(X-REQUEST-ID)%", "method": "%REQ(:METHOD)%", "path": "%REQ(X-ENVOY-ORIGINAL-PATH?:PATH)%",
+	"authority": "%REQ(:AUTHORITY)%",
+	"code":      "%RESPONSE_CODE%", "details": "%RESPONSE_CODE_DETAILS%", "flags": "%RESPONSE_FLAGS%",
+	"route":     "%ROUTE_NAME%",
+	"principal": "%FILTER_STATE(io.istio.peer_principal:PLAIN)%", "source": "%DOWNSTREAM_REMOTE_ADDRESS%",
+	"target":   "%DOWNSTREAM_LOCAL_ADDRESS%",
 	"upstream": "%UPSTREAM_HOST%", "cluster": "%UPSTREAM_CLUSTER%", "closed": "%CONNECTION_TERMINATION_DETAILS%",
-	"duration": "%DURATION%", "failure": "%DYNAMIC_METADATA(failure:reason)%", "look_at": "%DYNAMIC_METADATA(failure:look_at)%",
+	"duration": "%DURATION%", "failure": "%DYNAMIC_METADATA(failure:reason)%",
+	"look_at": "%DYNAMIC_METADATA(failure:look_at)%",
 }
 
 func (b *builder) accessLog() []*accesslogv3.AccessLog {
@@ -127,12 +149,15 @@ func (b *builder) accessLog() []*accesslogv3.AccessLog {
 	if err != nil {
 		b.fail(err)
 	}
-	return []*accesslogv3.AccessLog{{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: b.marshalAny(&filelogv3.FileAccessLog{
-		Path: b.opts.AccessLog,
-		AccessLogFormat: &filelogv3.FileAccessLog_LogFormat{LogFormat: &corev3.SubstitutionFormatString{
-			Format: &corev3.SubstitutionFormatString_JsonFormat{JsonFormat: fields},
-		}},
-	})}}}
+	return []*accesslogv3.AccessLog{
+		{Name: "envoy.access_loggers.file",
+			ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: b.marshalAny(&filelogv3.FileAccessLog{
+				Path: b.opts.AccessLog,
+				AccessLogFormat: &filelogv3.FileAccessLog_LogFormat{LogFormat: &corev3.SubstitutionFormatString{
+					Format: &corev3.SubstitutionFormatString_JsonFormat{JsonFormat: fields},
+				}},
+			})}},
+	}
 }
 
 func (b *builder) hcmFilter(m *hcmv3.HttpConnectionManager) *listenerv3.Filter {

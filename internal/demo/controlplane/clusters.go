@@ -57,17 +57,19 @@ func (b *builder) fixedClusters() []*clusterv3.Cluster {
 	encap.TransportSocket = b.internalUpstreamSocket(nil)
 
 	originate := b.originalDstCluster("connect_originate", tunnel)
-	originate.GetOriginalDstLbConfig().MetadataKey = &metadatav3.MetadataKey{Key: originalDstFilterName, Path: []*metadatav3.MetadataKey_PathSegment{
-		{Segment: &metadatav3.MetadataKey_PathSegment_Key{Key: "waypoint"}},
-	}}
+	originate.GetOriginalDstLbConfig().MetadataKey = &metadatav3.MetadataKey{Key: originalDstFilterName,
+		Path: []*metadatav3.MetadataKey_PathSegment{
+			{Segment: &metadatav3.MetadataKey_PathSegment_Key{Key: "waypoint"}},
+		}}
 	ns := manifests.Account{Namespace: b.mesh.Waypoint.Namespace}.Principal() // …/sa/
 	originate.TransportSocket = b.upstreamTLS(ns)
 
 	inner := b.baseCluster("inner_connect_originate", once)
 	setInternalEndpoint(inner, "outer_connect_originate")
-	inner.TransportSocket = &corev3.TransportSocket{Name: "internal_upstream_with_tls", ConfigType: &corev3.TransportSocket_TypedConfig{
-		TypedConfig: b.marshalAny(&internalv3.InternalUpstreamTransport{TransportSocket: b.upstreamTLS()}),
-	}}
+	inner.TransportSocket = &corev3.TransportSocket{Name: "internal_upstream_with_tls",
+		ConfigType: &corev3.TransportSocket_TypedConfig{
+			TypedConfig: b.marshalAny(&internalv3.InternalUpstreamTransport{TransportSocket: b.upstreamTLS()}),
+		}}
 
 	outer := b.originalDstCluster("outer_connect_originate", once)
 	outer.TransportSocket = b.upstreamTLS()
@@ -104,17 +106,23 @@ func (b *builder) originalDstCluster(name string, http *upstreamv3.HttpProtocolO
 // staticInternal makes an internal listener the only endpoint.
 func setInternalEndpoint(c *clusterv3.Cluster, listener string) {
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
-	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: c.GetName(), Endpoints: []*endpointv3.LocalityLbEndpoints{{
-		LbEndpoints: []*endpointv3.LbEndpoint{{HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{
-			Address: internalAddress(listener, ""),
-		}}}},
-	}}}
+	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: c.GetName(),
+		Endpoints: []*endpointv3.LocalityLbEndpoints{{
+			LbEndpoints: []*endpointv3.LbEndpoint{
+				{HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{
+					Address: internalAddress(listener, ""),
+				}}},
+			},
+		}}}
 }
 
 func internalAddress(listener, endpoint string) *corev3.Address {
-	return &corev3.Address{Address: &corev3.Address_EnvoyInternalAddress{EnvoyInternalAddress: &corev3.EnvoyInternalAddress{
-		AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: listener}, EndpointId: endpoint,
-	}}}
+	return &corev3.Address{
+		Address: &corev3.Address_EnvoyInternalAddress{EnvoyInternalAddress: &corev3.EnvoyInternalAddress{
+			AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: listener},
+			EndpointId:           endpoint,
+		}},
+	}
 }
 
 // inboundVIP is the cluster of a service's port.
@@ -161,24 +169,34 @@ func (b *builder) filterMetadata(by map[string]map[string]any) *corev3.Metadata 
 // internalUpstream connects to an internal listener and hands on metadata of the endpoint.
 func (b *builder) internalUpstreamSocket(passthrough []string) *corev3.TransportSocket {
 	t := &internalv3.InternalUpstreamTransport{TransportSocket: &corev3.TransportSocket{
-		Name: "raw_buffer", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(&rawbufferv3.RawBuffer{})},
+		Name:       "raw_buffer",
+		ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(&rawbufferv3.RawBuffer{})},
 	}}
 	for _, name := range passthrough {
 		t.PassthroughMetadata = append(t.PassthroughMetadata, &internalv3.InternalUpstreamTransport_MetadataValueSource{
-			Kind: &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Host_{Host: &metadatav3.MetadataKind_Host{}}}, Name: name,
+			Kind: &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Host_{Host: &metadatav3.MetadataKind_Host{}}},
+			Name: name,
 		})
 	}
-	return &corev3.TransportSocket{Name: "internal_upstream", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(t)}}
+	return &corev3.TransportSocket{
+		Name: "internal_upstream", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(t)},
+	}
 }
 
 func explicitHTTP2(o *corev3.Http2ProtocolOptions) *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_ {
-	return &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_{ExplicitHttpConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig{
-		ProtocolConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions{Http2ProtocolOptions: o},
-	}}
+	return &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_{
+		ExplicitHttpConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig{
+			ProtocolConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions{
+				Http2ProtocolOptions: o,
+			},
+		},
+	}
 }
 
 func useDownstreamProtocol() *upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig {
-	return &upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig{UseDownstreamProtocolConfig: &upstreamv3.HttpProtocolOptions_UseDownstreamHttpConfig{
-		HttpProtocolOptions: &corev3.Http1ProtocolOptions{}, Http2ProtocolOptions: &corev3.Http2ProtocolOptions{},
-	}}
+	return &upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig{
+		UseDownstreamProtocolConfig: &upstreamv3.HttpProtocolOptions_UseDownstreamHttpConfig{
+			HttpProtocolOptions: &corev3.Http1ProtocolOptions{}, Http2ProtocolOptions: &corev3.Http2ProtocolOptions{},
+		},
+	}
 }

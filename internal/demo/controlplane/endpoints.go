@@ -19,7 +19,9 @@ import (
 const clusterID = "Kubernetes"
 
 // endpoints are pods of a service's port: those of the mesh through connect_originate, others by their socket address.
-func (b *builder) loadAssignment(name string, pods []*manifests.Pod, p *manifests.Port) *endpointv3.ClusterLoadAssignment {
+func (b *builder) loadAssignment(
+	name string, pods []*manifests.Pod, p *manifests.Port,
+) *endpointv3.ClusterLoadAssignment {
 	out := &endpointv3.ClusterLoadAssignment{ClusterName: name}
 	group := &endpointv3.LocalityLbEndpoints{Locality: &corev3.Locality{}}
 	for _, pod := range pods {
@@ -29,7 +31,9 @@ func (b *builder) loadAssignment(name string, pods []*manifests.Pod, p *manifest
 		}
 		canonical, revision := pod.Canonical()
 		metadata := map[string]map[string]any{
-			"istio": {"workload": strings.Join([]string{pod.Workload, pod.Namespace, canonical, revision, clusterID}, ";")},
+			"istio": {
+				"workload": strings.Join([]string{pod.Workload, pod.Namespace, canonical, revision, clusterID}, ";"),
+			},
 		}
 		at := netip.AddrPortFrom(pod.IP, port).String()
 		address := socketAddress(pod.IP.String(), port)
@@ -39,7 +43,8 @@ func (b *builder) loadAssignment(name string, pods []*manifests.Pod, p *manifest
 		}
 		group.LbEndpoints = append(group.LbEndpoints, &endpointv3.LbEndpoint{
 			HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: address}},
-			HealthStatus:   corev3.HealthStatus_HEALTHY, LoadBalancingWeight: wrapperspb.UInt32(1), Metadata: b.filterMetadata(metadata),
+			HealthStatus:   corev3.HealthStatus_HEALTHY, LoadBalancingWeight: wrapperspb.UInt32(1),
+			Metadata: b.filterMetadata(metadata),
 		})
 	}
 	if n := len(group.GetLbEndpoints()); n > 0 {

@@ -100,8 +100,10 @@ func TestWorkloadResourceDecodes(t *testing.T) {
 			t.Fatal(err)
 		}
 		canonical, revision := p.Canonical()
-		if w.UID != workloadUID(p) || w.Name != p.Name || w.Namespace != p.Namespace || w.CanonicalName != canonical || w.CanonicalRevision != revision ||
-			w.ClusterID != clusterID || w.WorkloadName != p.Workload || w.WorkloadType.String() != "pod" || w.Identity() != p.Account.Principal() ||
+		if w.UID != workloadUID(p) || w.Name != p.Name || w.Namespace != p.Namespace || w.CanonicalName != canonical ||
+			w.CanonicalRevision != revision ||
+			w.ClusterID != clusterID || w.WorkloadName != p.Workload || w.WorkloadType.String() != "pod" ||
+			w.Identity() != p.Account.Principal() ||
 			len(w.Addresses) != 1 || w.Addresses[0] != p.IP {
 			t.Errorf("%s became %+v", p.Name, w)
 		}

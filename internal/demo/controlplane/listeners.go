@@ -41,27 +41,36 @@ func (b *builder) connectTerminateListener() *listenerv3.Listener {
 	hcm := &hcmv3.HttpConnectionManager{
 		StatPrefix: "connect_terminate",
 		RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: &routev3.RouteConfiguration{
-			Name: "default", VirtualHosts: []*routev3.VirtualHost{{Name: "default", Domains: []string{"*"}, Routes: []*routev3.Route{{
-				Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{}}},
-				Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-					ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: "main_internal"},
-					UpgradeConfigs: []*routev3.RouteAction_UpgradeConfig{{
-						UpgradeType: "CONNECT", ConnectConfig: &routev3.RouteAction_UpgradeConfig_ConnectConfig{},
+			Name: "default", VirtualHosts: []*routev3.VirtualHost{
+				{Name: "default", Domains: []string{"*"}, Routes: []*routev3.Route{{
+					Match: &routev3.RouteMatch{
+						PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{
+							ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{},
+						},
+					},
+					Action: &routev3.Route_Route{Route: &routev3.RouteAction{
+						ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: "main_internal"},
+						UpgradeConfigs: []*routev3.RouteAction_UpgradeConfig{{
+							UpgradeType: "CONNECT", ConnectConfig: &routev3.RouteAction_UpgradeConfig_ConnectConfig{},
+						}},
 					}},
-				}},
-			}}}},
+				}}},
+			},
 		}},
 		HttpFilters: []*hcmv3.HttpFilter{
-			b.typedStructHTTPFilter("waypoint_downstream_peer_metadata", "io.istio.http.peer_metadata.Config", map[string]any{
-				"downstream_discovery": []any{map[string]any{"workload_discovery": map[string]any{}}}, "shared_with_upstream": true,
-			}),
-			b.httpFilter("connect_authority", &httpfilterstatev3.Config{OnRequestHeaders: []*filterstatev3.FilterStateValue{
-				state("envoy.filters.listener.original_dst.local_ip", "%REQ(:AUTHORITY)%", false),
-				state("io.istio.connect_authority", "%REQ(:AUTHORITY)%", true),
-				state("envoy.filters.listener.original_dst.remote_ip", "%DOWNSTREAM_REMOTE_ADDRESS%", false),
-				state("io.istio.peer_principal", "%DOWNSTREAM_PEER_URI_SAN%", true),
-				state("io.istio.local_principal", "%DOWNSTREAM_LOCAL_URI_SAN%", true),
-			}}),
+			b.typedStructHTTPFilter("waypoint_downstream_peer_metadata",
+				"io.istio.http.peer_metadata.Config", map[string]any{
+					"downstream_discovery": []any{map[string]any{"workload_discovery": map[string]any{}}},
+					"shared_with_upstream": true,
+				}),
+			b.httpFilter("connect_authority",
+				&httpfilterstatev3.Config{OnRequestHeaders: []*filterstatev3.FilterStateValue{
+					state("envoy.filters.listener.original_dst.local_ip", "%REQ(:AUTHORITY)%", false),
+					state("io.istio.connect_authority", "%REQ(:AUTHORITY)%", true),
+					state("envoy.filters.listener.original_dst.remote_ip", "%DOWNSTREAM_REMOTE_ADDRESS%", false),
+					state("io.istio.peer_principal", "%DOWNSTREAM_PEER_URI_SAN%", true),
+					state("io.istio.local_principal", "%DOWNSTREAM_LOCAL_URI_SAN%", true),
+				}}),
 			b.routerFilter(),
 		},
 		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{
@@ -70,15 +79,21 @@ func (b *builder) connectTerminateListener() *listenerv3.Listener {
 			ConnectionKeepalive: &corev3.KeepaliveSettings{Interval: seconds(10), Timeout: seconds(20)},
 		},
 		ServerName: "istio-envoy", StreamIdleTimeout: durationpb.New(0), UseRemoteAddress: wrapperspb.Bool(false),
-		ForwardClientCertDetails:    hcmv3.HttpConnectionManager_APPEND_FORWARD,
-		SetCurrentClientCertDetails: &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{Subject: wrapperspb.Bool(true), Dns: true, Uri: true},
-		UpgradeConfigs:              []*hcmv3.HttpConnectionManager_UpgradeConfig{{UpgradeType: "CONNECT"}},
+		ForwardClientCertDetails: hcmv3.HttpConnectionManager_APPEND_FORWARD,
+		SetCurrentClientCertDetails: &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{
+			Subject: wrapperspb.Bool(true), Dns: true, Uri: true,
+		},
+		UpgradeConfigs: []*hcmv3.HttpConnectionManager_UpgradeConfig{{UpgradeType: "CONNECT"}},
 	}
 	return &listenerv3.Listener{
 		Name: "connect_terminate", Address: socketAddress("0.0.0.0", hbonePort),
-		FilterChains: []*listenerv3.FilterChain{{Name: "default", TransportSocket: b.downstreamTLS(), Filters: []*listenerv3.Filter{b.hcmFilter(hcm)}}},
+		FilterChains: []*listenerv3.FilterChain{
+			{Name: "default", TransportSocket: b.downstreamTLS(), Filters: []*listenerv3.Filter{b.hcmFilter(hcm)}},
+		},
 		ConnectionBalanceConfig: &listenerv3.Listener_ConnectionBalanceConfig{
-			BalanceType: &listenerv3.Listener_ConnectionBalanceConfig_ExactBalance_{ExactBalance: &listenerv3.Listener_ConnectionBalanceConfig_ExactBalance{}},
+			BalanceType: &listenerv3.Listener_ConnectionBalanceConfig_ExactBalance_{
+				ExactBalance: &listenerv3.Listener_ConnectionBalanceConfig_ExactBalance{},
+			},
 		},
 	}
 }
@@ -87,7 +102,9 @@ func filterStateValue(key, format string) *filterstatev3.FilterStateValue {
 	return &filterstatev3.FilterStateValue{
 		Key: &filterstatev3.FilterStateValue_ObjectKey{ObjectKey: key},
 		Value: &filterstatev3.FilterStateValue_FormatString{FormatString: &corev3.SubstitutionFormatString{
-			Format: &corev3.SubstitutionFormatString_TextFormatSource{TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: format}}},
+			Format: &corev3.SubstitutionFormatString_TextFormatSource{
+				TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: format}},
+			},
 		}},
 	}
 }
@@ -97,12 +114,16 @@ func filterStateValue(key, format string) *filterstatev3.FilterStateValue {
 func (b *builder) mainInternalListener() *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name: "main_internal", TrafficDirection: corev3.TrafficDirection_INBOUND,
-		ListenerSpecifier: &listenerv3.Listener_InternalListener{InternalListener: &listenerv3.Listener_InternalListenerConfig{}},
+		ListenerSpecifier: &listenerv3.Listener_InternalListener{
+			InternalListener: &listenerv3.Listener_InternalListenerConfig{},
+		},
 		ListenerFilters: []*listenerv3.ListenerFilter{
 			b.originalDstFilter(),
 			{
 				Name: "envoy.filters.listener.http_inspector", FilterDisabled: uninspectedPorts(b.mesh),
-				ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: b.marshalAny(&inspectorv3.HttpInspector{})},
+				ConfigType: &listenerv3.ListenerFilter_TypedConfig{
+					TypedConfig: b.marshalAny(&inspectorv3.HttpInspector{}),
+				},
 			},
 		},
 	}
@@ -121,17 +142,21 @@ func (b *builder) mainInternalListener() *listenerv3.Listener {
 			ports[strconv.Itoa(int(p.Number))] = b.portMatch(s, p)
 		}
 		byIP.RangeMatchers = append(byIP.RangeMatchers, &xdsmatcherv3.IPMatcher_IPRangeMatcher{
-			Ranges: []*xdscorev3.CidrRange{{AddressPrefix: s.VIP.String(), PrefixLen: wrapperspb.UInt32(uint32(s.VIP.BitLen()))}},
+			Ranges: []*xdscorev3.CidrRange{
+				{AddressPrefix: s.VIP.String(), PrefixLen: wrapperspb.UInt32(uint32(s.VIP.BitLen()))},
+			},
 			OnMatch: nestedMatcher(&xdsmatcherv3.Matcher_MatcherTree{
 				Input: b.typedExtension("port", &inputv3.DestinationPortInput{}), TreeType: exactMatchMap(ports),
 			}, nil),
 		})
 	}
 	l.FilterChains = append(l.FilterChains, b.directTCPChain(), b.directHTTPChain())
-	l.FilterChainMatcher = &xdsmatcherv3.Matcher{MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
-		Input:    b.typedExtension("ip", &inputv3.DestinationIPInput{}),
-		TreeType: &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: b.typedExtension("ip", byIP)},
-	}}}
+	l.FilterChainMatcher = &xdsmatcherv3.Matcher{
+		MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
+			Input:    b.typedExtension("ip", &inputv3.DestinationIPInput{}),
+			TreeType: &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: b.typedExtension("ip", byIP)},
+		}},
+	}
 	return l
 }
 
@@ -150,21 +175,27 @@ func (b *builder) portMatch(s *manifests.Service, p *manifests.Port) *xdsmatcher
 }
 
 func (b *builder) chainMatch(name string) *xdsmatcherv3.Matcher_OnMatch {
-	return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Action{Action: b.typedExtension(name, wrapperspb.String(name))}}
+	return &xdsmatcherv3.Matcher_OnMatch{
+		OnMatch: &xdsmatcherv3.Matcher_OnMatch_Action{Action: b.typedExtension(name, wrapperspb.String(name))},
+	}
 }
 
 func (b *builder) typedExtension(name string, m proto.Message) *xdscorev3.TypedExtensionConfig {
 	return &xdscorev3.TypedExtensionConfig{Name: name, TypedConfig: b.marshalAny(m)}
 }
 
-func nestedMatcher(tree *xdsmatcherv3.Matcher_MatcherTree, otherwise *xdsmatcherv3.Matcher_OnMatch) *xdsmatcherv3.Matcher_OnMatch {
+func nestedMatcher(
+	tree *xdsmatcherv3.Matcher_MatcherTree, otherwise *xdsmatcherv3.Matcher_OnMatch,
+) *xdsmatcherv3.Matcher_OnMatch {
 	return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Matcher{Matcher: &xdsmatcherv3.Matcher{
 		MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: tree}, OnNoMatch: otherwise,
 	}}}
 }
 
 func exactMatchMap(m map[string]*xdsmatcherv3.Matcher_OnMatch) *xdsmatcherv3.Matcher_MatcherTree_ExactMatchMap {
-	return &xdsmatcherv3.Matcher_MatcherTree_ExactMatchMap{ExactMatchMap: &xdsmatcherv3.Matcher_MatcherTree_MatchMap{Map: m}}
+	return &xdsmatcherv3.Matcher_MatcherTree_ExactMatchMap{
+		ExactMatchMap: &xdsmatcherv3.Matcher_MatcherTree_MatchMap{Map: m},
+	}
 }
 
 // notInspected are the ports on which every service declares the same kind of protocol.
@@ -184,9 +215,11 @@ func uninspectedPorts(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPre
 	var rules []*listenerv3.ListenerFilterChainMatchPredicate
 	for _, n := range slices.Sorted(maps.Keys(seen)) {
 		if len(seen[n]) == 1 {
-			rules = append(rules, &listenerv3.ListenerFilterChainMatchPredicate{Rule: &listenerv3.ListenerFilterChainMatchPredicate_DestinationPortRange{
-				DestinationPortRange: portRange(n),
-			}})
+			rules = append(rules, &listenerv3.ListenerFilterChainMatchPredicate{
+				Rule: &listenerv3.ListenerFilterChainMatchPredicate_DestinationPortRange{
+					DestinationPortRange: portRange(n),
+				},
+			})
 		}
 	}
 	switch len(rules) {
@@ -210,17 +243,20 @@ func (b *builder) connectOriginateListener() *listenerv3.Listener {
 // innerConnectOriginate and outerConnectOriginate are for other networks; every managed waypoint has them.
 func (b *builder) innerOriginateListener() *listenerv3.Listener {
 	const target = "istio.double_hbone.hbone_target_address"
-	l := b.originateListener("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%", &corev3.HeaderValue{Key: "x-forwarded-network"})
-	local := filterStateValue("envoy.filters.listener.original_dst.local_ip", "%DYNAMIC_METADATA(envoy.filters.listener.original_dst:local)%")
+	l := b.originateListener("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%",
+		&corev3.HeaderValue{Key: "x-forwarded-network"})
+	local := filterStateValue("envoy.filters.listener.original_dst.local_ip",
+		"%DYNAMIC_METADATA(envoy.filters.listener.original_dst:local)%")
 	address := filterStateValue(target, "%DYNAMIC_METADATA(istio:double_hbone:hbone_target_address)%")
 	address.FactoryKey = "istio.hashable_string"
 	for _, v := range []*filterstatev3.FilterStateValue{local, address} {
 		v.SharedWithUpstream = filterstatev3.FilterStateValue_TRANSITIVE
 	}
 	chain := l.GetFilterChains()[0]
-	chain.Filters = slices.Insert(chain.GetFilters(), 0, b.networkFilter("propagate_endpoint_metadata", &netfilterstatev3.Config{
-		OnNewConnection: []*filterstatev3.FilterStateValue{local, address},
-	}))
+	chain.Filters = slices.Insert(chain.GetFilters(), 0,
+		b.networkFilter("propagate_endpoint_metadata", &netfilterstatev3.Config{
+			OnNewConnection: []*filterstatev3.FilterStateValue{local, address},
+		}))
 	return l
 }
 
@@ -234,20 +270,28 @@ func (b *builder) outerOriginateListener() *listenerv3.Listener {
 func (b *builder) originateListener(name, hostname string, header *corev3.HeaderValue) *listenerv3.Listener {
 	tunnel := &tcpproxyv3.TcpProxy_TunnelingConfig{Hostname: hostname}
 	if header != nil {
-		tunnel.HeadersToAdd = []*corev3.HeaderValueOption{{Header: header, AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD}}
+		tunnel.HeadersToAdd = []*corev3.HeaderValueOption{
+			{Header: header, AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD},
+		}
 	}
 	return &listenerv3.Listener{
 		Name: name, UseOriginalDst: wrapperspb.Bool(false),
-		ListenerSpecifier: &listenerv3.Listener_InternalListener{InternalListener: &listenerv3.Listener_InternalListenerConfig{}},
-		FilterChains: []*listenerv3.FilterChain{{Filters: []*listenerv3.Filter{b.networkFilter("envoy.filters.network.tcp_proxy", &tcpproxyv3.TcpProxy{
-			StatPrefix: name, ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: name}, TunnelingConfig: tunnel,
-		})}}},
+		ListenerSpecifier: &listenerv3.Listener_InternalListener{
+			InternalListener: &listenerv3.Listener_InternalListenerConfig{},
+		},
+		FilterChains: []*listenerv3.FilterChain{
+			{Filters: []*listenerv3.Filter{b.networkFilter("envoy.filters.network.tcp_proxy", &tcpproxyv3.TcpProxy{
+				StatPrefix: name, ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: name},
+				TunnelingConfig: tunnel,
+			})}},
+		},
 	}
 }
 
 func (b *builder) originalDstFilter() *listenerv3.ListenerFilter {
 	return &listenerv3.ListenerFilter{
-		Name: "envoy.filters.listener.original_dst", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: b.marshalAny(&originaldstv3.OriginalDst{})},
+		Name:       "envoy.filters.listener.original_dst",
+		ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: b.marshalAny(&originaldstv3.OriginalDst{})},
 	}
 }
 

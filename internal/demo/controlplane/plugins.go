@@ -27,7 +27,8 @@ func (b *builder) pluginFilters(s *manifests.Service, phases ...string) (out []*
 		}
 	}
 	slices.SortStableFunc(list, func(p, q manifests.Plugin) int {
-		return cmp.Or(cmp.Compare(slices.Index(phases, p.Phase), slices.Index(phases, q.Phase)), cmp.Compare(q.Priority, p.Priority))
+		return cmp.Or(cmp.Compare(slices.Index(phases, p.Phase), slices.Index(phases, q.Phase)),
+			cmp.Compare(q.Priority, p.Priority))
 	})
 	for _, p := range list {
 		if p.URL == "" {
@@ -41,10 +42,13 @@ func (b *builder) pluginFilters(s *manifests.Service, phases ...string) (out []*
 			policy = wasmv3.FailurePolicy_FAIL_OPEN
 		}
 		name := p.Namespace + "." + p.Name
-		out = append(out, b.httpFilter("extensions.istio.io/wasmplugin/"+name, &httpwasmv3.Wasm{Config: &wasmv3.PluginConfig{
-			Name: name, FailurePolicy: policy, Configuration: b.marshalAny(wrapperspb.String(p.Config)),
-			Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Runtime: "envoy.wasm.runtime.v8", Code: wasmModuleSource(p.URL)}},
-		}}))
+		out = append(out,
+			b.httpFilter("extensions.istio.io/wasmplugin/"+name, &httpwasmv3.Wasm{Config: &wasmv3.PluginConfig{
+				Name: name, FailurePolicy: policy, Configuration: b.marshalAny(wrapperspb.String(p.Config)),
+				Vm: &wasmv3.PluginConfig_VmConfig{
+					VmConfig: &wasmv3.VmConfig{Runtime: "envoy.wasm.runtime.v8", Code: wasmModuleSource(p.URL)},
+				},
+			}}))
 	}
 	return out
 }
@@ -52,9 +56,15 @@ func (b *builder) pluginFilters(s *manifests.Service, phases ...string) (out []*
 // module says where a plugin's module is.
 func wasmModuleSource(url string) *corev3.AsyncDataSource {
 	if file, ok := strings.CutPrefix(url, "file://"); ok {
-		return &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Local{Local: &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: file}}}}
+		return &corev3.AsyncDataSource{
+			Specifier: &corev3.AsyncDataSource_Local{
+				Local: &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: file}},
+			},
+		}
 	}
-	return &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{HttpUri: &corev3.HttpUri{
-		Uri: url, Timeout: durationpb.New(30e9), HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
-	}}}}
+	return &corev3.AsyncDataSource{
+		Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{HttpUri: &corev3.HttpUri{
+			Uri: url, Timeout: durationpb.New(30e9), HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
+		}}},
+	}
 }

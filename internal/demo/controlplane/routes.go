@@ -29,7 +29,8 @@ func (b *builder) serviceRoutes(name string, s *manifests.Service, p *manifests.
 	found, ordered := false, false
 	for _, r := range b.mesh.Routes {
 		for _, parent := range r.Parents {
-			if parent.Namespace == s.Namespace && parent.Name == s.Name && (parent.Port == 0 || parent.Port == p.Number) {
+			if parent.Namespace == s.Namespace && parent.Name == s.Name &&
+				(parent.Port == 0 || parent.Port == p.Number) {
 				found, ordered = true, ordered || r.Ordered
 				candidates = append(candidates, b.rankedRoutes(r, s, p)...)
 				break
@@ -51,10 +52,13 @@ func (b *builder) serviceRoutes(name string, s *manifests.Service, p *manifests.
 	return b.routeConfig(name, p.Number, routes, false)
 }
 
-func (b *builder) routeConfig(name string, port uint16, routes []*routev3.Route, byDefault bool) *routev3.RouteConfiguration {
-	rc := &routev3.RouteConfiguration{Name: name, ValidateClusters: wrapperspb.Bool(false), VirtualHosts: []*routev3.VirtualHost{{
-		Name: fmt.Sprintf("inbound|http|%d", port), Domains: []string{"*"}, Routes: routes,
-	}}}
+func (b *builder) routeConfig(
+	name string, port uint16, routes []*routev3.Route, byDefault bool,
+) *routev3.RouteConfiguration {
+	rc := &routev3.RouteConfiguration{Name: name, ValidateClusters: wrapperspb.Bool(false),
+		VirtualHosts: []*routev3.VirtualHost{{
+			Name: fmt.Sprintf("inbound|http|%d", port), Domains: []string{"*"}, Routes: routes,
+		}}}
 	if byDefault {
 		rc.MaxDirectResponseBodySizeBytes = wrapperspb.UInt32(maxDirectResponseBytes)
 	}
@@ -67,9 +71,11 @@ func operationDecorator(host string, port uint16) *routev3.Decorator {
 
 func (b *builder) defaultRoute(cluster, host string, port uint16) *routev3.Route {
 	return &routev3.Route{
-		Name: "default", Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}, Decorator: operationDecorator(host, port),
+		Name: "default", Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}},
+		Decorator: operationDecorator(host, port),
 		Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster}, Timeout: durationpb.New(0), RetryPolicy: b.defaultRetryPolicy(),
+			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster}, Timeout: durationpb.New(0),
+			RetryPolicy:    b.defaultRetryPolicy(),
 			MaxGrpcTimeout: durationpb.New(0), //nolint:staticcheck // deprecated, and what istiod sends
 		}},
 	}
@@ -78,10 +84,13 @@ func (b *builder) defaultRoute(cluster, host string, port uint16) *routev3.Route
 // retries is Istio's default: twice, what surely has not been processed, at another endpoint.
 func (b *builder) defaultRetryPolicy() *routev3.RetryPolicy {
 	return &routev3.RetryPolicy{
-		RetryOn: "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes", NumRetries: wrapperspb.UInt32(2),
+		RetryOn:    "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes",
+		NumRetries: wrapperspb.UInt32(2),
 		RetryHostPredicate: []*routev3.RetryPolicy_RetryHostPredicate{{
-			Name:       "envoy.retry_host_predicates.previous_hosts",
-			ConfigType: &routev3.RetryPolicy_RetryHostPredicate_TypedConfig{TypedConfig: b.marshalAny(&previousv3.PreviousHostsPredicate{})},
+			Name: "envoy.retry_host_predicates.previous_hosts",
+			ConfigType: &routev3.RetryPolicy_RetryHostPredicate_TypedConfig{
+				TypedConfig: b.marshalAny(&previousv3.PreviousHostsPredicate{}),
+			},
 		}},
 		HostSelectionRetryMaxAttempts: 5,
 	}
@@ -102,13 +111,17 @@ func (b *builder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *mani
 				continue
 			}
 			route := &routev3.Route{
-				Name: cmp.Or(rule.Name, fmt.Sprintf("%s.%s.%d", r.Namespace, r.Name, i)), Match: routeMatch(&m), Decorator: operationDecorator(s.Host(), p.Number),
+				Name: cmp.Or(rule.Name, fmt.Sprintf("%s.%s.%d", r.Namespace, r.Name, i)), Match: routeMatch(&m),
+				Decorator: operationDecorator(s.Host(), p.Number),
 				Metadata: b.istioMetadata(map[string]any{"config": fmt.Sprintf(
-					"/apis/networking.istio.io/v1/namespaces/%s/virtual-service/%s~%d~%s", r.Namespace, r.Namespace, p.Number, s.Host())}),
+					"/apis/networking.istio.io/v1/namespaces/%s/virtual-service/%s~%d~%s", r.Namespace, r.Namespace,
+					p.Number, s.Host())}),
 			}
 			b.setRouteAction(route, &rule, &m, p.Number)
 			if rule.Fault != nil {
-				route.TypedPerFilterConfig = map[string]*anypb.Any{"envoy.filters.http.fault": b.marshalAny(faultConfig(rule.Fault))}
+				route.TypedPerFilterConfig = map[string]*anypb.Any{
+					"envoy.filters.http.fault": b.marshalAny(faultConfig(rule.Fault)),
+				}
 			}
 			out = append(out, rankedRoute{matchRank(&m), route})
 		}
@@ -119,7 +132,8 @@ func (b *builder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *mani
 func matchRank(m *manifests.Match) []int {
 	kind, length, method := 0, 0, 0
 	if m.Path != nil {
-		kind, length = map[string]int{"Exact": 3, "PathPrefix": 2, "RegularExpression": 1}[m.Path.Type], len(m.Path.Value)
+		kind, length = map[string]int{"Exact": 3, "PathPrefix": 2, "RegularExpression": 1}[m.Path.Type],
+			len(m.Path.Value)
 	}
 	if m.Method != "" {
 		method = 1
@@ -141,7 +155,9 @@ func routeMatch(m *manifests.Match) *routev3.RouteMatch {
 		case p.Type == "RegularExpression":
 			out.PathSpecifier = &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: p.Value}}
 		case p.Value != "/":
-			out.PathSpecifier = &routev3.RouteMatch_PathSeparatedPrefix{PathSeparatedPrefix: strings.TrimSuffix(p.Value, "/")}
+			out.PathSpecifier = &routev3.RouteMatch_PathSeparatedPrefix{
+				PathSeparatedPrefix: strings.TrimSuffix(p.Value, "/"),
+			}
 		}
 		out.CaseSensitive = wrapperspb.Bool(!m.IgnorePathCase)
 	}
@@ -163,7 +179,8 @@ func routeMatch(m *manifests.Match) *routev3.RouteMatch {
 	}
 	for _, q := range m.Query {
 		out.QueryParameters = append(out.QueryParameters, &routev3.QueryParameterMatcher{
-			Name: q.Name, QueryParameterMatchSpecifier: &routev3.QueryParameterMatcher_StringMatch{StringMatch: valueMatcher(q)},
+			Name:                         q.Name,
+			QueryParameterMatchSpecifier: &routev3.QueryParameterMatcher_StringMatch{StringMatch: valueMatcher(q)},
 		})
 	}
 	return out
@@ -175,7 +192,9 @@ func headerMatch(name string, m *matcherv3.StringMatcher) *routev3.HeaderMatcher
 
 func valueMatcher(v manifests.ValueMatch) *matcherv3.StringMatcher {
 	if v.Type == "RegularExpression" {
-		return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: v.Value}}}
+		return &matcherv3.StringMatcher{
+			MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: v.Value}},
+		}
 	}
 	if v.Type == "Prefix" {
 		return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: v.Value}}
@@ -239,7 +258,9 @@ func (b *builder) setRouteAction(route *routev3.Route, rule *manifests.Rule, m *
 	} else {
 		w := &routev3.WeightedCluster{}
 		for _, backend := range live {
-			w.Clusters = append(w.Clusters, &routev3.WeightedCluster_ClusterWeight{Name: b.backendCluster(backend), Weight: wrapperspb.UInt32(backend.Weight)})
+			w.Clusters = append(w.Clusters, &routev3.WeightedCluster_ClusterWeight{
+				Name: b.backendCluster(backend), Weight: wrapperspb.UInt32(backend.Weight),
+			})
 		}
 		a.ClusterSpecifier = &routev3.RouteAction_WeightedClusters{WeightedClusters: w}
 	}
@@ -267,7 +288,8 @@ func headerOptions(h *manifests.HeaderModifier) []*corev3.HeaderValueOption {
 		for _, v := range list {
 			// A percent sign begins an operator in xDS; in the Gateway API it is one.
 			out = append(out, &corev3.HeaderValueOption{
-				Header: &corev3.HeaderValue{Key: v.Name, Value: strings.ReplaceAll(v.Value, "%", "%%")}, AppendAction: action,
+				Header:       &corev3.HeaderValue{Key: v.Name, Value: strings.ReplaceAll(v.Value, "%", "%%")},
+				AppendAction: action,
 			})
 		}
 	}
@@ -303,7 +325,9 @@ func matchedPrefix(m *manifests.Match) string {
 }
 
 func regexRewrite(regex, substitution string) *matcherv3.RegexMatchAndSubstitute {
-	return &matcherv3.RegexMatchAndSubstitute{Pattern: &matcherv3.RegexMatcher{Regex: regex}, Substitution: substitution}
+	return &matcherv3.RegexMatchAndSubstitute{
+		Pattern: &matcherv3.RegexMatcher{Regex: regex}, Substitution: substitution,
+	}
 }
 
 func redirectAction(r *manifests.Redirect) *routev3.RedirectAction {

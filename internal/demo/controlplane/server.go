@@ -53,11 +53,15 @@ func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, er
 		ClassifyDelta: func(r *cachev3.DeltaRequest) string { return r.GetTypeUrl() },
 		Caches:        map[string]cachev3.Cache{},
 	}
-	for _, t := range append([]string{xdsclient.TypeRoute, xdsclient.TypeSecret, xdsclient.TypeExtensionConfig}, pushOrder...) {
+	for _, t := range append([]string{
+		xdsclient.TypeRoute, xdsclient.TypeSecret, xdsclient.TypeExtensionConfig,
+	}, pushOrder...) {
 		c := cachev3.NewLinearCache(t)
 		s.caches[t], mux.Caches[t] = c, c
 	}
-	s.grpc = grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12})))
+	s.grpc = grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{
+		Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12,
+	})))
 	check := serverv3.CallbackFuncs{
 		DeltaStreamOpenFunc: func(ctx context.Context, _ int64, _ string) error {
 			_, err := authority.Authenticate(ctx)

@@ -21,12 +21,17 @@ func commonTLSContext(prefixes ...string) *tlsv3.CommonTlsContext {
 		})
 	}
 	return &tlsv3.CommonTlsContext{
-		TlsParams:                      &tlsv3.TlsParameters{TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_3, TlsMaximumProtocolVersion: tlsv3.TlsParameters_TLSv1_3},
+		TlsParams: &tlsv3.TlsParameters{
+			TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_3,
+			TlsMaximumProtocolVersion: tlsv3.TlsParameters_TLSv1_3,
+		},
 		TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{agentSDSConfig("default")},
-		ValidationContextType: &tlsv3.CommonTlsContext_CombinedValidationContext{CombinedValidationContext: &tlsv3.CommonTlsContext_CombinedCertificateValidationContext{
-			DefaultValidationContext:         &tlsv3.CertificateValidationContext{MatchTypedSubjectAltNames: sans},
-			ValidationContextSdsSecretConfig: agentSDSConfig("ROOTCA"),
-		}},
+		ValidationContextType: &tlsv3.CommonTlsContext_CombinedValidationContext{
+			CombinedValidationContext: &tlsv3.CommonTlsContext_CombinedCertificateValidationContext{
+				DefaultValidationContext:         &tlsv3.CertificateValidationContext{MatchTypedSubjectAltNames: sans},
+				ValidationContextSdsSecretConfig: agentSDSConfig("ROOTCA"),
+			},
+		},
 		AlpnProtocols: []string{"h2"},
 	}
 }
@@ -35,8 +40,15 @@ func commonTLSContext(prefixes ...string) *tlsv3.CommonTlsContext {
 func agentSDSConfig(name string) *tlsv3.SdsSecretConfig {
 	return &tlsv3.SdsSecretConfig{Name: name, SdsConfig: &corev3.ConfigSource{
 		ConfigSourceSpecifier: &corev3.ConfigSource_ApiConfigSource{ApiConfigSource: &corev3.ApiConfigSource{
-			ApiType: corev3.ApiConfigSource_GRPC, TransportApiVersion: corev3.ApiVersion_V3, SetNodeOnFirstMessageOnly: true,
-			GrpcServices: []*corev3.GrpcService{{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "sds-grpc"}}}},
+			ApiType: corev3.ApiConfigSource_GRPC, TransportApiVersion: corev3.ApiVersion_V3,
+			SetNodeOnFirstMessageOnly: true,
+			GrpcServices: []*corev3.GrpcService{
+				{
+					TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+						EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "sds-grpc"},
+					},
+				},
+			},
 		}},
 		InitialFetchTimeout: durationpb.New(0), ResourceApiVersion: corev3.ApiVersion_V3,
 	}}
@@ -50,6 +62,8 @@ func (b *builder) upstreamTLS(prefixes ...string) *corev3.TransportSocket {
 
 func (b *builder) downstreamTLS() *corev3.TransportSocket {
 	return &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{
-		TypedConfig: b.marshalAny(&tlsv3.DownstreamTlsContext{CommonTlsContext: commonTLSContext(), RequireClientCertificate: wrapperspb.Bool(true)}),
+		TypedConfig: b.marshalAny(&tlsv3.DownstreamTlsContext{
+			CommonTlsContext: commonTLSContext(), RequireClientCertificate: wrapperspb.Bool(true),
+		}),
 	}}
 }

@@ -24,7 +24,8 @@ func (b *builder) tracingConfig() *hcmv3.HttpConnectionManager_Tracing {
 		sampling = 100
 	}
 	t := &hcmv3.HttpConnectionManager_Tracing{
-		ClientSampling: &typev3.Percent{Value: 100}, RandomSampling: &typev3.Percent{Value: sampling}, OverallSampling: &typev3.Percent{Value: 100},
+		ClientSampling: &typev3.Percent{Value: 100}, RandomSampling: &typev3.Percent{Value: sampling},
+		OverallSampling: &typev3.Percent{Value: 100},
 	}
 	tag := func(name string) *tracingtypev3.CustomTag {
 		c := &tracingtypev3.CustomTag{Tag: name}
@@ -35,19 +36,32 @@ func (b *builder) tracingConfig() *hcmv3.HttpConnectionManager_Tracing {
 		tag(name).Type = &tracingtypev3.CustomTag_Literal_{Literal: &tracingtypev3.CustomTag_Literal{Value: value}}
 	}
 	peer := func(side, state string) {
-		for _, f := range [][2]string{{"app", "app"}, {"app_version", "version"}, {"canonical_revision", "revision"}, {"canonical_service", "service"},
-			{"cluster_id", "cluster"}, {"instance_name", "name"}, {"namespace", "namespace"}, {"workload", "workload"}, {"workload_type", "type"}} {
-			tag("istio." + side + "_" + f[0]).Type = &tracingtypev3.CustomTag_Value{Value: fmt.Sprintf("%%FILTER_STATE(%s:FIELD:%s)%%", state, f[1])}
+		for _, f := range [][2]string{{"app", "app"}, {"app_version", "version"}, {"canonical_revision", "revision"},
+			{"canonical_service", "service"},
+			{"cluster_id", "cluster"}, {"instance_name", "name"}, {"namespace", "namespace"}, {"workload", "workload"},
+			{"workload_type", "type"}} {
+			tag("istio." + side + "_" + f[0]).Type = &tracingtypev3.CustomTag_Value{
+				Value: fmt.Sprintf("%%FILTER_STATE(%s:FIELD:%s)%%", state, f[1]),
+			}
 		}
 	}
 	for _, action := range []string{"allow", "deny"} {
 		for _, r := range [][2]string{{"name", "shadow_effective_policy_id"}, {"result", "shadow_engine_result"}} {
-			tag("istio.authorization.dry_run." + action + "_policy." + r[0]).Type = &tracingtypev3.CustomTag_Metadata_{Metadata: &tracingtypev3.CustomTag_Metadata{
-				Kind: &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Request_{Request: &metadatav3.MetadataKind_Request{}}},
-				MetadataKey: &metadatav3.MetadataKey{Key: "envoy.filters.http.rbac", Path: []*metadatav3.MetadataKey_PathSegment{
-					{Segment: &metadatav3.MetadataKey_PathSegment_Key{Key: "istio_dry_run_" + action + "_" + r[1]}},
-				}},
-			}}
+			tag("istio.authorization.dry_run." + action + "_policy." + r[0]).Type = &tracingtypev3.CustomTag_Metadata_{
+				Metadata: &tracingtypev3.CustomTag_Metadata{
+					Kind: &metadatav3.MetadataKind{
+						Kind: &metadatav3.MetadataKind_Request_{Request: &metadatav3.MetadataKind_Request{}},
+					},
+					MetadataKey: &metadatav3.MetadataKey{Key: "envoy.filters.http.rbac",
+						Path: []*metadatav3.MetadataKey_PathSegment{
+							{
+								Segment: &metadatav3.MetadataKey_PathSegment_Key{
+									Key: "istio_dry_run_" + action + "_" + r[1],
+								},
+							},
+						}},
+				},
+			}
 		}
 	}
 	if b.opts.Collector != "" {
@@ -71,9 +85,11 @@ func (b *builder) tracingProvider() *tracev3.Tracing_Http {
 	return &tracev3.Tracing_Http{Name: "envoy.tracers.opentelemetry", ConfigType: &tracev3.Tracing_Http_TypedConfig{
 		TypedConfig: b.marshalAny(&tracev3.OpenTelemetryConfig{
 			ServiceName: b.mesh.Waypoint.Name + "." + b.mesh.Waypoint.Namespace,
-			GrpcService: &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{
-				ClusterName: collectorClusterName, Authority: "collector.demo.svc.cluster.local",
-			}}},
+			GrpcService: &corev3.GrpcService{
+				TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{
+					ClusterName: collectorClusterName, Authority: "collector.demo.svc.cluster.local",
+				}},
+			},
 		}),
 	}}
 }
@@ -84,13 +100,18 @@ func (b *builder) collectorCluster() *clusterv3.Cluster {
 		b.fail(fmt.Errorf("collector: %w", err))
 		return nil
 	}
-	c := b.baseCluster(collectorClusterName, &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: explicitHTTP2(&corev3.Http2ProtocolOptions{})})
+	c := b.baseCluster(collectorClusterName, &upstreamv3.HttpProtocolOptions{
+		UpstreamProtocolOptions: explicitHTTP2(&corev3.Http2ProtocolOptions{}),
+	})
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
 	c.ConnectTimeout = durationpb.New(connectTimeout)
-	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: collectorClusterName, Endpoints: []*endpointv3.LocalityLbEndpoints{{
-		LbEndpoints: []*endpointv3.LbEndpoint{{HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{
-			Address: socketAddress(a.Addr().String(), a.Port()),
-		}}}},
-	}}}
+	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: collectorClusterName,
+		Endpoints: []*endpointv3.LocalityLbEndpoints{{
+			LbEndpoints: []*endpointv3.LbEndpoint{
+				{HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{
+					Address: socketAddress(a.Addr().String(), a.Port()),
+				}}},
+			},
+		}}}
 	return c
 }

@@ -36,7 +36,8 @@ func (b *builder) applyTrafficPolicy(c *clusterv3.Cluster, policy manifests.Traf
 		}
 		out := c.OutlierDetection
 		out.Consecutive_5Xx, out.EnforcingConsecutive_5Xx = errorThreshold(o.GetConsecutive_5XxErrors())
-		out.ConsecutiveGatewayFailure, out.EnforcingConsecutiveGatewayFailure = errorThreshold(o.GetConsecutiveGatewayErrors())
+		out.ConsecutiveGatewayFailure, out.EnforcingConsecutiveGatewayFailure = errorThreshold(
+			o.GetConsecutiveGatewayErrors())
 		c.CommonLbConfig.HealthyPanicThreshold = &typev3.Percent{Value: float64(o.GetMinHealthPercent())}
 	}
 }
@@ -51,13 +52,15 @@ func (b *builder) applyConnectionPool(c *clusterv3.Cluster, pool *networkingv1.C
 	if http.GetIdleTimeout() == nil && http.GetMaxRequestsPerConnection() <= 0 {
 		return
 	}
-	options := &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_{
-		ExplicitHttpConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig{
-			ProtocolConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_HttpProtocolOptions{
-				HttpProtocolOptions: &corev3.Http1ProtocolOptions{},
+	options := &upstreamv3.HttpProtocolOptions{
+		UpstreamProtocolOptions: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_{
+			ExplicitHttpConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig{
+				ProtocolConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_HttpProtocolOptions{
+					HttpProtocolOptions: &corev3.Http1ProtocolOptions{},
+				},
 			},
 		},
-	}}
+	}
 	if existing := c.TypedExtensionProtocolOptions[httpOptionsName]; existing != nil {
 		b.fail(existing.UnmarshalTo(options))
 	}

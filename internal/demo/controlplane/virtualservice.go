@@ -15,12 +15,14 @@ func faultConfig(in *networkingv1.HTTPFaultInjection) *faultv3.HTTPFault {
 	out := &faultv3.HTTPFault{}
 	if d := in.GetDelay(); d != nil {
 		out.Delay = &commonfaultv3.FaultDelay{
-			FaultDelaySecifier: &commonfaultv3.FaultDelay_FixedDelay{FixedDelay: d.GetFixedDelay()}, Percentage: fractionalPercent(d.GetPercentage()),
+			FaultDelaySecifier: &commonfaultv3.FaultDelay_FixedDelay{FixedDelay: d.GetFixedDelay()},
+			Percentage:         fractionalPercent(d.GetPercentage()),
 		}
 	}
 	if a := in.GetAbort(); a != nil {
 		out.Abort = &faultv3.FaultAbort{
-			ErrorType: &faultv3.FaultAbort_HttpStatus{HttpStatus: uint32(a.GetHttpStatus())}, Percentage: fractionalPercent(a.GetPercentage()), //nolint:gosec // a status
+			ErrorType:  &faultv3.FaultAbort_HttpStatus{HttpStatus: uint32(a.GetHttpStatus())},
+			Percentage: fractionalPercent(a.GetPercentage()), //nolint:gosec // a status
 		}
 	}
 	return out

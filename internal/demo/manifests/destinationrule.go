@@ -117,9 +117,11 @@ func (r *reader) checkPolicySettings(d *document, path string, s policySettings)
 	r.skipOtherFields(d, path+".connectionPool.http", pool.GetHttp(),
 		"http1MaxPendingRequests", "http2MaxRequests", "maxRequestsPerConnection", "maxRetries", "idleTimeout")
 	r.skipOtherFields(d, path+".outlierDetection", s.GetOutlierDetection(),
-		"consecutive5xxErrors", "consecutiveGatewayErrors", "interval", "baseEjectionTime", "maxEjectionPercent", "minHealthPercent")
+		"consecutive5xxErrors", "consecutiveGatewayErrors", "interval", "baseEjectionTime", "maxEjectionPercent",
+		"minHealthPercent")
 	// HBONE already uses Istio's mutual TLS, so only TLS origination is missing.
-	if mode := s.GetTls().GetMode(); mode == networkingv1.ClientTLSSettings_SIMPLE || mode == networkingv1.ClientTLSSettings_MUTUAL {
+	if mode := s.GetTls().GetMode(); mode == networkingv1.ClientTLSSettings_SIMPLE ||
+		mode == networkingv1.ClientTLSSettings_MUTUAL {
 		r.skipField(d, path+".tls")
 	}
 }

@@ -43,11 +43,13 @@ func (r *reader) readGateway(d *document) error {
 	case spec.GatewayClassName != istio.WaypointClass:
 		r.warnf(d, "skipped because the demo does not simulate ingress or egress gateways")
 	case !handlesServices(spec.GatewayClassName, d.Labels):
-		r.warnf(d, "skipped because the demo only sends requests to Services, and %s is %q", waypointForLabel, d.Labels[waypointForLabel])
+		r.warnf(d, "skipped because the demo only sends requests to Services, and %s is %q", waypointForLabel,
+			d.Labels[waypointForLabel])
 	case w.Name != "":
 		r.warnf(d, "skipped because the demo runs only one waypoint, %s/%s", w.Namespace, w.Name)
 	case len(spec.Listeners) != 1 || spec.Listeners[0].Port != 15008 || spec.Listeners[0].Protocol != "HBONE":
-		return d.Errorf("spec.listeners", "a waypoint must have exactly one listener, with port 15008 and protocol HBONE")
+		return d.Errorf("spec.listeners",
+			"a waypoint must have exactly one listener, with port 15008 and protocol HBONE")
 	default:
 		r.mesh.Waypoint = Waypoint{d.Namespace, d.Name}
 	}

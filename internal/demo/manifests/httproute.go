@@ -70,11 +70,13 @@ func (r *reader) readHTTPRoute(d *document) error {
 	for i, p := range spec.ParentRefs {
 		switch {
 		case p.Kind != "Service":
-			r.warnf(d, "skipped for %s %s because the demo only simulates routes for Services", cmp.Or(p.Kind, "Gateway"), p.Name)
+			r.warnf(d, "skipped for %s %s because the demo only simulates routes for Services",
+				cmp.Or(p.Kind, "Gateway"), p.Name)
 		case p.Group == nil || *p.Group != "" && *p.Group != "core":
 			r.warnf(d, `skipped for Service %s because spec.parentRefs[%d].group must be ""`, p.Name, i)
 		case cmp.Or(p.Namespace, d.Namespace) != d.Namespace:
-			r.warnf(d, "skipped for Service %s/%s because waypoints ignore routes from another namespace", p.Namespace, p.Name)
+			r.warnf(d, "skipped for Service %s/%s because waypoints ignore routes from another namespace",
+				p.Namespace, p.Name)
 		default:
 			if p.SectionName != "" {
 				r.skipField(d, fmt.Sprintf("spec.parentRefs[%d].sectionName", i))
@@ -227,7 +229,8 @@ func (f *Filter) validate() error {
 		return fmt.Errorf("path.type: unknown type %q", path.Type)
 	}
 	if r := f.Redirect; r != nil && !slices.Contains([]int{0, 301, 302, 303, 307, 308}, r.StatusCode) {
-		return fmt.Errorf("requestRedirect.statusCode: %d is not supported; use 301, 302, 303, 307 or 308", r.StatusCode)
+		return fmt.Errorf("requestRedirect.statusCode: %d is not supported; use 301, 302, 303, 307 or 308",
+			r.StatusCode)
 	}
 	return nil
 }

@@ -183,8 +183,10 @@ func (r *reader) readObject(d *document) error {
 	case d.Kind == "":
 		return d.Errorf("", "not a Kubernetes object")
 	case read == nil && d.Kind != "PeerAuthentication" && d.Group() == "security.istio.io",
-		read == nil && d.Kind != "AuthorizationPolicy" && manifest.SuggestName(d.Kind, []string{"AuthorizationPolicy"}) != "":
-		return d.Errorf("kind", "unknown kind; expected AuthorizationPolicy, RequestAuthentication or PeerAuthentication")
+		read == nil && d.Kind != "AuthorizationPolicy" &&
+			manifest.SuggestName(d.Kind, []string{"AuthorizationPolicy"}) != "":
+		return d.Errorf("kind",
+			"unknown kind; expected AuthorizationPolicy, RequestAuthentication or PeerAuthentication")
 	case read == nil && d.Kind == "Gateway":
 		r.warnf(d, "skipped because the demo does not simulate ingress or egress gateways")
 		return nil

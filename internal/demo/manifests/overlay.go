@@ -62,7 +62,9 @@ type overlay struct {
 //
 // If own has a waypoint and a Service, it is a whole mesh and is returned as is.
 func Complete(own, defaults []File) (all []File, generated []string) {
-	o := &overlay{defined: map[string]bool{}, externalHosts: map[string]bool{}, subsets: map[string][]map[string]string{}}
+	o := &overlay{
+		defined: map[string]bool{}, externalHosts: map[string]bool{}, subsets: map[string][]map[string]string{},
+	}
 	for _, r := range readValidResources(own) {
 		o.define(r)
 		o.collectReferences(r)
@@ -267,7 +269,9 @@ func (o *overlay) generateMissing() []byte {
 	selectorLabels := map[string]map[string]string{}
 	for _, s := range o.selectors {
 		name := firstLabel(s.labels, "", "app", "app.kubernetes.io/name")
-		if name != "" && !slices.ContainsFunc(o.pods, func(p labeledPod) bool { return p.namespace == s.namespace && matchesSelector(s.labels, p.labels) }) {
+		if name != "" && !slices.ContainsFunc(o.pods, func(p labeledPod) bool {
+			return p.namespace == s.namespace && matchesSelector(s.labels, p.labels)
+		}) {
 			o.services = append(o.services, objectRef{Name: name, Namespace: s.namespace})
 			selectorLabels[serviceKey(s.namespace, name)] = s.labels
 		}

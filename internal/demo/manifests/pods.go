@@ -57,7 +57,8 @@ func (r *reader) assignPodIPs() {
 	taken := map[netip.Addr]bool{}
 	for _, p := range r.pods {
 		p.IP = allocateIP(podRange, p.Namespace+"/"+p.Name, taken)
-		p.HBONE = p.HBONE && cmp.Or(p.Labels[dataplaneModeLabel], r.namespaces[p.Namespace][dataplaneModeLabel]) != "none"
+		p.HBONE = p.HBONE &&
+			cmp.Or(p.Labels[dataplaneModeLabel], r.namespaces[p.Namespace][dataplaneModeLabel]) != "none"
 	}
 	r.mesh.Pods = r.pods
 }
@@ -82,7 +83,8 @@ func NewClient(a Account) *Pod { return newClientPod(a, extraClientRange, map[ne
 
 func newClientPod(a Account, addresses netip.Prefix, taken map[netip.Addr]bool) *Pod {
 	return &Pod{
-		Namespace: a.Namespace, Name: a.Name + "-client", IP: allocateIP(addresses, a.String()+"-client", taken), Account: a, Workload: a.Name,
+		Namespace: a.Namespace, Name: a.Name + "-client", IP: allocateIP(addresses, a.String()+"-client", taken),
+		Account: a, Workload: a.Name,
 		Labels: map[string]string{"app": a.Name}, HBONE: true,
 	}
 }

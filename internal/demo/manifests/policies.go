@@ -31,13 +31,15 @@ func (r *reader) readPolicies(sources []manifest.Source) error {
 	case len(r.mesh.Policies) == 0:
 	case !slices.Contains([]string{"BASE", "DEFAULT"}, set.PathNormalization()):
 		setting = "pathNormalization"
-	case !slices.Contains([]string{"", TrustDomain}, config.GetTrustDomain()) || len(config.GetTrustDomainAliases()) > 0:
+	case !slices.Contains([]string{"", TrustDomain}, config.GetTrustDomain()) ||
+		len(config.GetTrustDomainAliases()) > 0:
 		setting = "trustDomain"
 	case !slices.Contains([]string{"", "istio-system"}, config.GetRootNamespace()):
 		setting = "rootNamespace"
 	}
 	if setting != "" {
-		return fmt.Errorf("meshConfig.%s: the demo only simulates the default, and this setting can change which requests are allowed", setting)
+		return fmt.Errorf("meshConfig.%s: the demo only simulates the default, and this setting can change which "+
+			"requests are allowed", setting)
 	}
 	return nil
 }
@@ -90,7 +92,8 @@ func (r *reader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 		return r.policies.LocateErrors(err)
 	}
 	if p.Spec.GetAction() == securityv1.AuthorizationPolicy_CUSTOM && len(rules.Custom) > 0 {
-		return fmt.Errorf("%s: %s: the demo cannot call the external authorization provider %q, which decides whether requests are allowed",
+		return fmt.Errorf("%s: %s: the demo cannot call the external authorization provider %q, which decides "+
+			"whether requests are allowed",
 			r.policies.Policy(p.Namespace, p.Name).PlaceOf("spec.action"), name, p.Spec.GetProvider().GetName())
 	}
 	for _, s := range rules.Skipped {
@@ -109,7 +112,8 @@ func (r *reader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 // ztunnelTarget returns the target for the rules that ztunnel enforces for pod.
 func ztunnelTarget(pod *Pod) istio.Target {
 	return istio.Target{TCP: true, Workload: &istio.Workload{
-		Namespace: pod.Namespace, Name: pod.Name, Labels: pod.Labels, ServiceAccount: pod.Account.Name, Mode: istio.Ambient,
+		Namespace: pod.Namespace, Name: pod.Name, Labels: pod.Labels, ServiceAccount: pod.Account.Name,
+		Mode: istio.Ambient,
 	}}
 }
 
@@ -134,9 +138,12 @@ func (r *reader) compileZtunnelPolicies() error {
 		for _, pod := range r.mesh.Endpoints(s) {
 			for _, port := range s.Ports {
 				if !pod.Allows(waypoint.Principal(), WaypointIP, port.TargetPort(pod)) {
-					r.warnings.add("Service "+s.Namespace+"/"+s.Name, "requests fail with 503 because ztunnel denies the waypoint's "+
-						"connections to its pods. Policies without targetRefs see the waypoint's identity, not the client's, "+
-						"and must allow the principal %s/ns/%s/sa/%s", TrustDomain, waypoint.Namespace, waypoint.Name)
+					r.warnings.add("Service "+s.Namespace+"/"+s.Name,
+						"requests fail with 503 because ztunnel denies the waypoint's "+
+							"connections to its pods. Policies without targetRefs see the waypoint's identity, not "+
+							"the client's, "+
+							"and must allow the principal %s/ns/%s/sa/%s", TrustDomain,
+						waypoint.Namespace, waypoint.Name)
 				}
 			}
 		}

@@ -122,7 +122,8 @@ type Backend struct {
 func (r *reader) checkRoute(route *Route) {
 	for _, p := range route.Parents {
 		if s := r.mesh.Service(p.Namespace, p.Name); s == nil {
-			r.warnf(route.doc, "has no effect on Service %s/%s, which does not exist or does not use the waypoint", p.Namespace, p.Name)
+			r.warnf(route.doc, "has no effect on Service %s/%s, which does not exist or does not use the waypoint",
+				p.Namespace, p.Name)
 		} else if p.Port != 0 && s.Port(p.Port) == nil {
 			r.warnf(route.doc, "has no effect on Service %s/%s, which has no port %d", p.Namespace, p.Name, p.Port)
 		}
@@ -133,11 +134,13 @@ func (r *reader) checkRoute(route *Route) {
 			isSubset := func(subset *networkingv1.Subset) bool { return subset.GetName() == b.Subset }
 			switch {
 			case s == nil:
-				r.warnf(route.doc, "requests for the backend %s fail because it is not a Service in the manifests", b.Name)
+				r.warnf(route.doc,
+					"requests for the backend %s fail because it is not a Service in the manifests", b.Name)
 			case b.Port != 0 && s.Port(b.Port) == nil:
 				r.warnf(route.doc, "requests for the backend %s fail because it has no port %d", b.Name, b.Port)
 			case b.Subset != "" && !slices.ContainsFunc(r.mesh.Subsets(s), isSubset):
-				r.warnf(route.doc, "requests for the subset %s of %s fail because no DestinationRule defines it", b.Subset, b.Name)
+				r.warnf(route.doc, "requests for the subset %s of %s fail because no DestinationRule defines it",
+					b.Subset, b.Name)
 			}
 		}
 	}

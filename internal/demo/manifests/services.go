@@ -113,7 +113,9 @@ func (r *reader) resolveServices() error {
 	})
 	if enrollAll && !r.usesDefaults {
 		w := r.mesh.Waypoint
-		r.warnings.add("Gateway "+w.Namespace+"/"+w.Name, "no Service or Namespace has the label %s, so the demo uses this waypoint for all Services", useWaypointLabel)
+		r.warnings.add("Gateway "+w.Namespace+"/"+w.Name,
+			"no Service or Namespace has the label %s, so the demo uses this waypoint for all Services",
+			useWaypointLabel)
 	}
 	for _, s := range r.services {
 		if !s.VIP.IsValid() {
@@ -123,7 +125,8 @@ func (r *reader) resolveServices() error {
 		waypoint, own := labels[useWaypointLabel]
 		ns := labels["istio.io/use-waypoint-namespace"]
 		if !own {
-			waypoint, ns = r.namespaces[s.Namespace][useWaypointLabel], r.namespaces[s.Namespace]["istio.io/use-waypoint-namespace"]
+			waypoint, ns = r.namespaces[s.Namespace][useWaypointLabel],
+				r.namespaces[s.Namespace]["istio.io/use-waypoint-namespace"]
 		}
 		s.Demo = s.doc.file.Demo
 		switch w := r.mesh.Waypoint; {
@@ -134,12 +137,14 @@ func (r *reader) resolveServices() error {
 		case waypoint == w.Name && cmp.Or(ns, s.Namespace) == w.Namespace:
 			r.mesh.Services = append(r.mesh.Services, s.Service)
 		default:
-			r.warnf(s.doc, "cannot be called because it uses the waypoint %s/%s, which the demo does not run", cmp.Or(ns, s.Namespace), waypoint)
+			r.warnf(s.doc, "cannot be called because it uses the waypoint %s/%s, which the demo does not run",
+				cmp.Or(ns, s.Namespace), waypoint)
 			r.mesh.DirectServices = append(r.mesh.DirectServices, s.Service)
 		}
 	}
 	if len(r.mesh.Services) == 0 {
-		return fmt.Errorf("no Service uses the waypoint; label a Service or its Namespace with %s: %s", useWaypointLabel, r.mesh.Waypoint.Name)
+		return fmt.Errorf("no Service uses the waypoint; label a Service or its Namespace with %s: %s",
+			useWaypointLabel, r.mesh.Waypoint.Name)
 	}
 	return nil
 }

@@ -59,7 +59,8 @@ func (r *reader) readVirtualService(d *document) error {
 func parseServiceHost(host, defaultNamespace string) (namespace, name string, ok bool) {
 	name, rest, _ := strings.Cut(host, ".")
 	namespace, suffix, _ := strings.Cut(rest, ".")
-	if name == "" || strings.Contains(host, "*") || !slices.Contains([]string{"", "svc", "svc." + TrustDomain}, suffix) {
+	if name == "" || strings.Contains(host, "*") ||
+		!slices.Contains([]string{"", "svc", "svc." + TrustDomain}, suffix) {
 		return "", host, false
 	}
 	return cmp.Or(namespace, defaultNamespace), name, true
@@ -72,7 +73,8 @@ func (r *reader) convertHTTPRule(d *document, path string, in *networkingv1.HTTP
 	if in.GetDelegate() != nil {
 		return out, d.Errorf(path+".delegate", cannotSkip)
 	}
-	r.skipOtherFields(d, path, in, "name", "match", "route", "redirect", "rewrite", "timeout", "retries", "headers", "fault", "directResponse")
+	r.skipOtherFields(d, path, in, "name", "match", "route", "redirect", "rewrite", "timeout", "retries", "headers",
+		"fault", "directResponse")
 	r.skipOtherFields(d, path+".retries", in.GetRetries(), "attempts", "perTryTimeout", "retryOn", "backoff")
 	r.skipOtherFields(d, path+".fault.delay", in.GetFault().GetDelay(), "fixedDelay", "percentage")
 	if other := otherFields(in.GetFault().GetAbort(), "httpStatus", "percentage"); len(other) > 0 {
@@ -83,9 +85,12 @@ func (r *reader) convertHTTPRule(d *document, path string, in *networkingv1.HTTP
 	}
 	for i, m := range in.GetMatch() {
 		at := fmt.Sprintf("%s.match[%d]", path, i)
-		other := otherFields(m, "name", "uri", "method", "scheme", "authority", "headers", "withoutHeaders", "queryParams",
+		other := otherFields(m, "name", "uri", "method", "scheme", "authority", "headers",
+			"withoutHeaders", "queryParams",
 			"ignoreUriCase", "port", "gateways", "statPrefix")
-		if slices.ContainsFunc(sortedKeys(m.GetHeaders()), func(name string) bool { return strings.HasPrefix(name, "@") }) {
+		if slices.ContainsFunc(sortedKeys(m.GetHeaders()), func(name string) bool {
+			return strings.HasPrefix(name, "@")
+		}) {
 			other = append(other, "headers") // a match on JWT claims
 		}
 		switch {
@@ -113,7 +118,8 @@ func (r *reader) convertHTTPRule(d *document, path string, in *networkingv1.HTTP
 		})
 	}
 	if h := in.GetHeaders(); h != nil {
-		out.Filters = append(out.Filters, Filter{Request: convertHeaderOperations(h.GetRequest())}, Filter{Response: convertHeaderOperations(h.GetResponse())})
+		out.Filters = append(out.Filters, Filter{Request: convertHeaderOperations(h.GetRequest())},
+			Filter{Response: convertHeaderOperations(h.GetResponse())})
 	}
 	if w := in.GetRewrite(); w != nil {
 		r.skipOtherFields(d, path+".rewrite", w, "uri", "authority")
@@ -125,7 +131,10 @@ func (r *reader) convertHTTPRule(d *document, path string, in *networkingv1.HTTP
 	}
 	if x := in.GetRedirect(); x != nil {
 		r.skipOtherFields(d, path+".redirect", x, "uri", "authority", "scheme", "port", "redirectCode")
-		redirect := &Redirect{Scheme: x.GetScheme(), Hostname: x.GetAuthority(), Port: uint16(x.GetPort()), StatusCode: int(cmp.Or(x.GetRedirectCode(), 301))} //nolint:gosec // a port
+		redirect := &Redirect{
+			Scheme: x.GetScheme(), Hostname: x.GetAuthority(), Port: uint16(x.GetPort()),
+			StatusCode: int(cmp.Or(x.GetRedirectCode(), 301)),
+		} //nolint:gosec // a port
 		if x.GetUri() != "" {
 			redirect.Path = &PathModifier{Type: "ReplaceFullPath", Full: x.GetUri()}
 		}

@@ -33,7 +33,10 @@ func newPodApp(p *manifests.Pod, backend string, tlsConfig *tls.Config) (*podApp
 	if err != nil {
 		return nil, err
 	}
-	a := &podApp{instance: p.Name, tlsConfig: tlsConfig, listener: l, httpConns: &handoffListener{conns: make(chan net.Conn), closed: make(chan struct{}), addr: l.Addr()}}
+	a := &podApp{
+		instance: p.Name, tlsConfig: tlsConfig, listener: l,
+		httpConns: &handoffListener{conns: make(chan net.Conn), closed: make(chan struct{}), addr: l.Addr()},
+	}
 	_, a.version = p.Canonical()
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)

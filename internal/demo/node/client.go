@@ -37,7 +37,9 @@ func NewClient(authority *ca.CA, network *Network) *Client {
 }
 
 // Tunnel opens a CONNECT from a pod to a target (VIP:port) through the waypoint at an address, which has to prove an identity.
-func (c *Client) Tunnel(ctx context.Context, from *manifests.Pod, waypoint netip.AddrPort, identity, target string) (net.Conn, error) {
+func (c *Client) Tunnel(
+	ctx context.Context, from *manifests.Pod, waypoint netip.AddrPort, identity, target string,
+) (net.Conn, error) {
 	k := connKey{from.Account, from.IP, waypoint}
 	for try := 0; ; try++ {
 		conn, err := c.connFor(ctx, k, identity)

@@ -96,7 +96,8 @@ func (d *Destination) Sync(pods []*manifests.Pod, backends map[netip.Addr]string
 	for _, p := range pods {
 		wanted[p.IP] = true
 		if r := d.pods[p.IP]; r != nil {
-			if r.pod.Account == p.Account && r.pod.HBONE == p.HBONE && slices.Equal(r.pod.ContainerPorts, p.ContainerPorts) && r.app.matches(p, backends[p.IP]) {
+			if r.pod.Account == p.Account && r.pod.HBONE == p.HBONE &&
+				slices.Equal(r.pod.ContainerPorts, p.ContainerPorts) && r.app.matches(p, backends[p.IP]) {
 				r.updatePolicies(p)
 				continue
 			}
@@ -127,7 +128,9 @@ func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, e
 	if err != nil {
 		return nil, err
 	}
-	a, err := newPodApp(p, backend, &tls.Config{Certificates: []tls.Certificate{serverCert}, MinVersion: tls.VersionTLS12})
+	a, err := newPodApp(p, backend, &tls.Config{
+		Certificates: []tls.Certificate{serverCert}, MinVersion: tls.VersionTLS12,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +156,8 @@ func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, e
 		NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13,
 	}
 	r.acceptor = &hbone.Acceptor{
-		TLSConfig: func() (*tls.Config, error) { return conf, nil }, H2Options: func() h2.Options { return h2.Options{} }, Logger: d.log,
+		TLSConfig: func() (*tls.Config, error) { return conf, nil },
+		H2Options: func() h2.Options { return h2.Options{} }, Logger: d.log,
 		Handler: func(s *h2.Stream, _ *hbone.Conn) { r.serveStream(s, peerPrincipal(s)) },
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -191,7 +195,8 @@ func listenPorts(p *manifests.Pod) []uint16 {
 // connection, or "" if there is none.
 func peerPrincipal(s *h2.Stream) string {
 	conn, _ := s.Conn().Transport().(message.Conn)
-	if state := hbone.TLSState(conn); state != nil && len(state.PeerCertificates) > 0 && len(state.PeerCertificates[0].URIs) == 1 {
+	if state := hbone.TLSState(conn); state != nil && len(state.PeerCertificates) > 0 &&
+		len(state.PeerCertificates[0].URIs) == 1 {
 		return state.PeerCertificates[0].URIs[0].String()
 	}
 	return ""

@@ -23,7 +23,9 @@ type Network struct {
 
 // NewNetwork makes an empty network.
 func NewNetwork() *Network {
-	return &Network{routes: map[netip.AddrPort]string{}, sourceIPs: map[string]netip.Addr{}, sourceAdded: make(chan struct{})}
+	return &Network{
+		routes: map[netip.AddrPort]string{}, sourceIPs: map[string]netip.Addr{}, sourceAdded: make(chan struct{}),
+	}
 }
 
 // Route leads a virtual address to a socket. Port 0 stands for all ports; "" takes the address away.

@@ -62,7 +62,8 @@ func Run(t *testing.T, file, program string, main Main, update bool) {
 			t.Fatal(err)
 		}
 	default:
-		t.Errorf("%s: the examples print something else; run with -update to see\n%s", filepath.Base(file), firstDifference(got, string(raw)))
+		t.Errorf("%s: the examples print something else; run with -update to see\n%s", filepath.Base(file),
+			firstDifference(got, string(raw)))
 	}
 }
 
@@ -71,7 +72,8 @@ func firstDifference(got, want string) string {
 	a, b := strings.Split(got, "\n"), strings.Split(want, "\n")
 	for i := range min(len(a), len(b)) {
 		if a[i] != b[i] {
-			return fmt.Sprintf("line %d:\n got: %s\nwant: %s", i+1, strings.Join(a[i:min(i+8, len(a))], "\n      "), strings.Join(b[i:min(i+8, len(b))], "\n      "))
+			return fmt.Sprintf("line %d:\n got: %s\nwant: %s", i+1, strings.Join(a[i:min(i+8, len(a))], "\n      "),
+				strings.Join(b[i:min(i+8, len(b))], "\n      "))
 		}
 	}
 	return "one is longer than the other"
@@ -93,7 +95,8 @@ func (r *runner) runMarkdown(text string) (string, error) {
 		switch {
 		case fence == "" && isFence:
 			fence, info = mark, rest
-			if m := fileNamePattern.FindStringSubmatch(before); m != nil && !strings.Contains(info, " ") && info != "console" {
+			if m := fileNamePattern.FindStringSubmatch(before); m != nil && !strings.Contains(info, " ") &&
+				info != "console" {
 				info += " " + m[1]
 			}
 			out.WriteString(line)
@@ -179,7 +182,8 @@ func (r *runner) runConsoleBlock(body string) (string, error) {
 // settle wants the exit code of the last command to be a verdict, if nobody looked at it.
 func (r *runner) checkLastExitCode() error {
 	if r.uncheckedCommand != "" && r.lastExitCode > 1 {
-		return fmt.Errorf("%s: exit code %d; write `$ echo $?` after it if that is meant", r.uncheckedCommand, r.lastExitCode)
+		return fmt.Errorf("%s: exit code %d; write `$ echo $?` after it if that is meant",
+			r.uncheckedCommand, r.lastExitCode)
 	}
 	r.uncheckedCommand = ""
 	return nil
@@ -206,7 +210,8 @@ func (r *runner) runCommand(command string) (string, error) {
 		stdin, words = bytes.NewReader(data), words[3:]
 	}
 	if len(words) == 0 || words[0] != r.program {
-		return "", fmt.Errorf("not a command that can be run here; %s, `cat … | %s` and `echo $?` are", r.program, r.program)
+		return "", fmt.Errorf("not a command that can be run here; %s, `cat … | %s` and `echo $?` are",
+			r.program, r.program)
 	}
 	var into string
 	if n := len(words); n > 2 && words[n-2] == ">" {

@@ -117,7 +117,10 @@ spec:
 }
 
 func serviceName(i int) string {
-	return []string{"cart", "orders", "stock", "users", "mail", "search", "prices", "reports", "billing", "images", "sessions", "audit"}[i%variedServicesPerNamespace]
+	return []string{
+		"cart", "orders", "stock", "users", "mail", "search", "prices", "reports", "billing", "images",
+		"sessions", "audit",
+	}[i%variedServicesPerNamespace]
 }
 
 func (t *team) workloadsYAML() string {
@@ -178,15 +181,21 @@ func (t *team) writePolicy(b *strings.Builder, i int) {
 	}
 	switch {
 	case i < servicesPerNamespace:
-		head, rule = target, fmt.Sprintf("  - from:\n    - source: {principals: [%s]}\n    to:\n    - operation: {methods: %s, paths: [/%s, \"/%s/*\"]}\n", caller, methods, name, name)
+		head, rule = target,
+			fmt.Sprintf("  - from:\n    - source: {principals: [%s]}\n    to:\n    - operation: {methods: %s, "+
+				"paths: [/%s, \"/%s/*\"]}\n", caller, methods, name, name)
 	case i < 2*servicesPerNamespace:
-		head, rule = target, fmt.Sprintf("  - from:\n    - source: {namespaces: [team-%04d, monitoring]}\n    to:\n    - operation: {methods: [POST], paths: [\"/%s/%d/*\"]}\n", t.number+i%3+1, name, i)
+		head, rule = target,
+			fmt.Sprintf("  - from:\n    - source: {namespaces: [team-%04d, monitoring]}\n    to:\n    - operation: "+
+				"{methods: [POST], paths: [\"/%s/%d/*\"]}\n", t.number+i%3+1, name, i)
 	case i == 2*servicesPerNamespace:
 		head, rule = "  action: DENY\n"+target, "  - to:\n    - operation: {paths: [\"/admin*\"]}\n"
 	case i == 2*servicesPerNamespace+1:
-		head, rule = "  selector:\n    matchLabels: {tier: back}\n", fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/%s/sa/waypoint]}\n", t.name)
+		head, rule = "  selector:\n    matchLabels: {tier: back}\n",
+			fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/%s/sa/waypoint]}\n", t.name)
 	case i == 2*servicesPerNamespace+2 && t.usesWaypoint():
-		head, rule = "  targetRefs:\n  - {kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}\n", "  - from:\n    - source: {namespaces: [monitoring]}\n    to:\n    - operation: {paths: [/healthz]}\n"
+		head, rule = "  targetRefs:\n  - {kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}\n",
+			"  - from:\n    - source: {namespaces: [monitoring]}\n    to:\n    - operation: {paths: [/healthz]}\n"
 	default:
 		head, rule = "  action: DENY\n", fmt.Sprintf("  - from:\n    - source: {namespaces: [sandbox-%d]}\n", i)
 	}
@@ -195,8 +204,11 @@ func (t *team) writePolicy(b *strings.Builder, i int) {
 			break
 		}
 		n := t.number*31 + i*7 + k
-		rule += fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/team-%04d/sa/%s]}\n    to:\n    - operation: {methods: [%s], paths: [\"/%s/v%d/*\", /%s/%d]}\n",
+		rule += fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/team-%04d/sa/%s]}\n    to:\n  "+
+			"  - operation: {methods: [%s], paths: [\"/%s/v%d/*\", /%s/%d]}\n",
 			n%997, serviceName(n), []string{"GET", "PUT", "POST", "PATCH", "DELETE"}[n%5], name, n%89, name, n)
 	}
-	fmt.Fprintf(b, "---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata:\n  name: %s-%d\n  namespace: %s\nspec:\n%s  rules:\n%s", name, i, t.name, head, rule)
+	fmt.Fprintf(b,
+		"---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata:\n  name: %s-%d\n  namespace: "+
+			"%s\nspec:\n%s  rules:\n%s", name, i, t.name, head, rule)
 }

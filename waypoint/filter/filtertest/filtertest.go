@@ -44,7 +44,9 @@ func NewOnConn(c *filter.Conn, method, path string, headers ...string) *filter.E
 	}
 	x := &filter.Exchange{
 		Conn: c, Request: h,
-		Record:    &telemetry.Record{Start: time.Now(), RequestHeaders: h, DownstreamRemote: c.Remote, DownstreamLocal: c.Local},
+		Record: &telemetry.Record{
+			Start: time.Now(), RequestHeaders: h, DownstreamRemote: c.Remote, DownstreamLocal: c.Local,
+		},
 		Callbacks: &FakeCallbacks{},
 	}
 	x.Record.PeerPrincipal, _ = c.State.Get(filter.PeerPrincipalKey)

@@ -203,7 +203,9 @@ func compileSinglePredicate(p *xdsv3.Matcher_MatcherList_Predicate_SinglePredica
 	if err := Convert(p.GetValueMatch(), &pattern); err != nil {
 		return nil, err
 	}
-	values, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{&pattern}})
+	values, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{
+		Patterns: []*matcherv3.StringMatcher{&pattern},
+	})
 	return func(x *filter.Exchange) bool {
 		value, ok := read(x)
 		return ok && values.Match(value)

@@ -26,9 +26,10 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.NewStatsCompiler(func(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency) (filter.HTTP, error) {
-		return compile(base, name, c, stats)
-	})
+	return filter.NewStatsCompiler(
+		func(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency) (filter.HTTP, error) {
+			return compile(base, name, c, stats)
+		})
 }
 
 type httpFilter struct {
@@ -39,7 +40,9 @@ type httpFilter struct {
 	blocked    *metrics.Counter
 }
 
-func compile(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats) (filter.HTTP, error) {
+func compile(
+	base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats,
+) (filter.HTTP, error) {
 	f := &httpFilter{
 		Named: name, disabled: !callout.IsEnabled(c.GetEnabled()), status: http.StatusServiceUnavailable,
 		blocked: stats.EnvoyCounter(base + "adaptive_concurrency.gradient_controller.rq_blocked"),
@@ -50,10 +53,14 @@ func compile(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency, 
 	g := c.GetGradientControllerConfig()
 	minRTTParams, limitParams := g.GetMinRttCalcParams(), g.GetConcurrencyLimitParams()
 	p := gradientConfig{
-		minRTTInterval: minRTTParams.GetInterval().AsDuration(), fixedMinRTT: minRTTParams.GetFixedValue().AsDuration(), jitter: xdsvalue.Or(minRTTParams.GetJitter(), 15) / 100, latencyBuffer: xdsvalue.Or(minRTTParams.GetBuffer(), 25) / 100,
-		minRTTSamples: int(xdsvalue.Or(minRTTParams.GetRequestCount(), 50)), probeConcurrency: float64(xdsvalue.Or(minRTTParams.GetMinConcurrency(), 3)),
-		updateInterval: limitParams.GetConcurrencyUpdateInterval().AsDuration(), maxLimit: float64(xdsvalue.Or(limitParams.GetMaxConcurrencyLimit(), 1000)),
-		quantile: xdsvalue.Or(g.GetSampleAggregatePercentile(), 50) / 100,
+		minRTTInterval: minRTTParams.GetInterval().AsDuration(), fixedMinRTT: minRTTParams.GetFixedValue().AsDuration(),
+		jitter:           xdsvalue.Or(minRTTParams.GetJitter(), 15) / 100,
+		latencyBuffer:    xdsvalue.Or(minRTTParams.GetBuffer(), 25) / 100,
+		minRTTSamples:    int(xdsvalue.Or(minRTTParams.GetRequestCount(), 50)),
+		probeConcurrency: float64(xdsvalue.Or(minRTTParams.GetMinConcurrency(), 3)),
+		updateInterval:   limitParams.GetConcurrencyUpdateInterval().AsDuration(),
+		maxLimit:         float64(xdsvalue.Or(limitParams.GetMaxConcurrencyLimit(), 1000)),
+		quantile:         xdsvalue.Or(g.GetSampleAggregatePercentile(), 50) / 100,
 	}
 	p.minLimit = float64(xdsvalue.Or(limitParams.GetMinConcurrencyLimit(), uint32(p.probeConcurrency)))
 	if p.minRTTInterval == 0 && p.fixedMinRTT == 0 {
@@ -69,7 +76,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	if !f.controller.tryAcquire(time.Now()) {
 		f.blocked.Inc()
-		return x.Reply(filter.Reply{Status: f.status, Body: "reached concurrency limit", Details: "reached_concurrency_limit", Cause: failures.RateLimited,
+		return x.Reply(filter.Reply{Status: f.status, Body: "reached concurrency limit",
+			Details: "reached_concurrency_limit", Cause: failures.RateLimited,
 			Reason: "the service reached the concurrency limit of filter " + f.Name()})
 	}
 	x.SetLocal(f, time.Now())

@@ -40,7 +40,10 @@ type gradientController struct {
 }
 
 func newGradientController(p gradientConfig, now time.Time) *gradientController {
-	g := &gradientController{gradientConfig: p, limit: p.minLimit, nextUpdate: now.Add(p.updateInterval), sampleStart: now, minRTT: p.fixedMinRTT}
+	g := &gradientController{
+		gradientConfig: p, limit: p.minLimit, nextUpdate: now.Add(p.updateInterval), sampleStart: now,
+		minRTT: p.fixedMinRTT,
+	}
 	if p.minRTTInterval > 0 {
 		g.startMeasurement(now)
 	}
@@ -49,7 +52,8 @@ func newGradientController(p gradientConfig, now time.Time) *gradientController 
 
 // begin begins a measurement.
 func (g *gradientController) startMeasurement(now time.Time) {
-	g.measuring, g.savedLimit, g.limit, g.latencies, g.sampleStart = true, g.limit, g.probeConcurrency, g.latencies[:0], now
+	g.measuring, g.savedLimit, g.limit, g.latencies, g.sampleStart = true, g.limit, g.probeConcurrency,
+		g.latencies[:0], now
 }
 
 // enter tells whether there is room for another request.

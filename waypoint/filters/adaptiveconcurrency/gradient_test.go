@@ -18,7 +18,8 @@ const filterConfig = `{"gradient_controller_config":{"concurrency_limit_params":
 // A service does ten requests at a time in 10 ms each, and others wait. The limit finds out, and what is above it is refused.
 func TestLimitConvergesToServiceCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := MustCompile(t, HTTP(metrics.NewStats()), "a", ParseJSON(t, &adaptivev3.AdaptiveConcurrency{}, filterConfig)).(*httpFilter)
+		f := MustCompile(t, HTTP(metrics.NewStats()), "a",
+			ParseJSON(t, &adaptivev3.AdaptiveConcurrency{}, filterConfig)).(*httpFilter)
 		slots := make(chan struct{}, 10)
 		served, rejected := 0, 0
 		request := func() {
@@ -64,7 +65,10 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 // Above nothing else than the configured limits does a quick service have one.
 func TestFastServiceReachesMaxLimit(t *testing.T) {
 	now := time.Unix(1, 0)
-	g := newGradientController(gradientConfig{fixedMinRTT: 10 * time.Millisecond, probeConcurrency: 3, minLimit: 3, maxLimit: 50, updateInterval: time.Second, quantile: 0.5, latencyBuffer: 0.25}, now)
+	g := newGradientController(gradientConfig{
+		fixedMinRTT: 10 * time.Millisecond, probeConcurrency: 3, minLimit: 3, maxLimit: 50, updateInterval: time.Second,
+		quantile: 0.5, latencyBuffer: 0.25,
+	}, now)
 	for range 20 {
 		if !g.tryAcquire(now) {
 			t.Fatal("no room for one request")

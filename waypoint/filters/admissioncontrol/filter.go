@@ -35,9 +35,10 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.NewStatsCompiler(func(base string, name filter.Named, c *admissionv3.AdmissionControl) (filter.HTTP, error) {
-		return compile(base, name, c, stats)
-	})
+	return filter.NewStatsCompiler(
+		func(base string, name filter.Named, c *admissionv3.AdmissionControl) (filter.HTTP, error) {
+			return compile(base, name, c, stats)
+		})
 }
 
 // Envoy's defaults.
@@ -62,14 +63,21 @@ type httpFilter struct {
 	rejected, succeeded, failed *metrics.Counter
 }
 
-func compile(base string, name filter.Named, c *admissionv3.AdmissionControl, stats *metrics.Stats) (filter.HTTP, error) {
+func compile(
+	base string, name filter.Named, c *admissionv3.AdmissionControl, stats *metrics.Stats,
+) (filter.HTTP, error) {
 	base += "admission_control."
 	f := &httpFilter{
-		Named: name, disabled: !callout.IsEnabled(c.GetEnabled()), httpSuccessRanges: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
-		grpcSuccessCodes: c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
-		aggression:       max(c.GetAggression().GetDefaultValue(), 1), threshold: defaultThreshold, maxProbability: defaultMaxProbability, rpsThreshold: c.GetRpsThreshold().GetDefaultValue(),
-		history:  slidingWindow{window: max(xdsvalue.Duration(c.GetSamplingWindow(), defaultWindow).Round(time.Second), time.Second)},
-		rejected: stats.EnvoyCounter(base + "rq_rejected"), succeeded: stats.EnvoyCounter(base + "rq_success"), failed: stats.EnvoyCounter(base + "rq_failure"),
+		Named: name, disabled: !callout.IsEnabled(c.GetEnabled()),
+		httpSuccessRanges: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
+		grpcSuccessCodes:  c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
+		aggression:        max(c.GetAggression().GetDefaultValue(), 1), threshold: defaultThreshold,
+		maxProbability: defaultMaxProbability, rpsThreshold: c.GetRpsThreshold().GetDefaultValue(),
+		history: slidingWindow{
+			window: max(xdsvalue.Duration(c.GetSamplingWindow(), defaultWindow).Round(time.Second), time.Second),
+		},
+		rejected: stats.EnvoyCounter(base + "rq_rejected"), succeeded: stats.EnvoyCounter(base + "rq_success"),
+		failed: stats.EnvoyCounter(base + "rq_failure"),
 	}
 	if len(f.grpcSuccessCodes) == 0 {
 		f.grpcSuccessCodes = defaultGRPCSuccessCodes
@@ -91,8 +99,10 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	if p := f.rejectionProbability(f.history.counts(time.Now())); p > 0 && rand.Float64() < p {
 		f.rejected.Inc()
-		return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable, Details: "denied_by_admission_control", Cause: failures.Dropped,
-			Reason: "the service's success rate is too low, so filter " + f.Name() + " rejects a percentage of requests"})
+		return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable, Details: "denied_by_admission_control",
+			Cause: failures.Dropped,
+			Reason: "the service's success rate is too low, so filter " + f.Name() +
+				" rejects a percentage of requests"})
 	}
 	x.SetLocal(f, true)
 	return filter.Continue

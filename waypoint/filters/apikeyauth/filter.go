@@ -51,7 +51,9 @@ type settings struct {
 	allowedClients []string // clients that the route is for; none: all
 }
 
-func compile(credentials []*keyv3.Credential, keySources []*keyv3.KeySource, forward *keyv3.Forwarding) (*settings, error) {
+func compile(
+	credentials []*keyv3.Credential, keySources []*keyv3.KeySource, forward *keyv3.Forwarding,
+) (*settings, error) {
 	s := &settings{keySources: keySources, forwarding: forward}
 	for i, p := range s.keySources {
 		if p.GetHeader() == "" && p.GetQuery() == "" && p.GetCookie() == "" {
@@ -108,7 +110,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	case len(s.allowedClients) > 0 && !slices.Contains(s.allowedClients, client):
 		f.forbidden.Inc()
 		return x.Reply(filter.Reply{
-			Status: http.StatusForbidden, Body: "Client is forbidden.", Details: "client_not_allowed", Cause: failures.BadRequest, Reason: fmt.Sprintf("client %q is not allowed on this route", client),
+			Status: http.StatusForbidden, Body: "Client is forbidden.", Details: "client_not_allowed",
+			Cause: failures.BadRequest, Reason: fmt.Sprintf("client %q is not allowed on this route", client),
 		})
 	}
 	f.allowed.Inc()
@@ -126,7 +129,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 func (f *httpFilter) deny(x *filter.Exchange, details string) filter.Action {
 	f.unauthorized.Inc()
 	return x.Reply(filter.Reply{
-		Status: http.StatusUnauthorized, Body: "Client authentication failed.", Details: details, Cause: failures.BadRequest, Reason: strings.ReplaceAll(details, "_", " "),
+		Status: http.StatusUnauthorized, Body: "Client authentication failed.", Details: details,
+		Cause: failures.BadRequest, Reason: strings.ReplaceAll(details, "_", " "),
 	})
 }
 

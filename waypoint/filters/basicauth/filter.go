@@ -39,12 +39,15 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 		}
 		list, err := parseUserList(c.GetUsers(), c.GetRealm())
 		return &httpFilter{
-			Named: name, usernameHeader: strings.ToLower(c.GetForwardUsernameHeader()), authHeader: cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
+			Named: name, usernameHeader: strings.ToLower(c.GetForwardUsernameHeader()),
+			authHeader:   cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
 			allowMissing: c.GetAllowMissing(), emitMetadata: c.GetEmitDynamicMetadata(), users: list,
 			allowed: stats.Counter("http.basic_auth.allowed"), denied: stats.Counter("http.basic_auth.denied"),
 		}, err
 	})
-	return filter.WithPerRoute(out, func(c *basicv3.BasicAuthPerRoute) (any, error) { return parseUserList(c.GetUsers(), c.GetRealm()) })
+	return filter.WithPerRoute(out, func(c *basicv3.BasicAuthPerRoute) (any, error) {
+		return parseUserList(c.GetUsers(), c.GetRealm())
+	})
 }
 
 // users are who may pass.
@@ -144,6 +147,7 @@ func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details st
 	realm = strings.ReplaceAll(strings.ReplaceAll(realm, `\`, `\\`), `"`, `\"`) // a quote would end it
 	return x.Reply(filter.Reply{
 		Status: http.StatusUnauthorized, Body: "User authentication failed. " + reason, Details: details,
-		Cause: failures.BadRequest, Reason: reason, Headers: []string{"www-authenticate", `Basic realm="` + realm + `"`},
+		Cause: failures.BadRequest, Reason: reason,
+		Headers: []string{"www-authenticate", `Basic realm="` + realm + `"`},
 	})
 }

@@ -37,9 +37,18 @@ func TestCredentials(t *testing.T) {
 		{name: "a token", authorization: "Bearer a.b.c", details: "invalid_scheme_for_basic_auth"},
 		{name: "no colon", authorization: basicAuthHeader("ann"), details: "invalid_format_for_basic_auth"},
 		{name: "no base64", authorization: "Basic ?", details: "invalid_format_for_basic_auth"},
-		{name: "another password", authorization: basicAuthHeader("ann:Secret"), details: "invalid_credential_for_basic_auth"},
-		{name: "nobody's name", authorization: basicAuthHeader("eve:secret"), details: "invalid_credential_for_basic_auth"},
-		{name: "no name, and no password", authorization: basicAuthHeader(":"), details: "invalid_credential_for_basic_auth"},
+		{
+			name: "another password", authorization: basicAuthHeader("ann:Secret"),
+			details: "invalid_credential_for_basic_auth",
+		},
+		{
+			name: "nobody's name", authorization: basicAuthHeader("eve:secret"),
+			details: "invalid_credential_for_basic_auth",
+		},
+		{
+			name: "no name, and no password", authorization: basicAuthHeader(":"),
+			details: "invalid_credential_for_basic_auth",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := filtertest.MustCompile(t, HTTP(metrics.NewStats()), "basic", config)
@@ -50,7 +59,8 @@ func TestCredentials(t *testing.T) {
 			action := f.Request(x)
 			r := x.TakeReply()
 			if c.user == "" {
-				if action != filter.Stop || r.Status != 401 || r.Details != c.details || !strings.HasPrefix(r.Headers[1], `Basic realm="`) {
+				if action != filter.Stop || r.Status != 401 || r.Details != c.details ||
+					!strings.HasPrefix(r.Headers[1], `Basic realm="`) {
 					t.Errorf("action %v, reply %+v", action, r)
 				}
 				return
@@ -64,8 +74,13 @@ func TestCredentials(t *testing.T) {
 
 // A request without credentials passes where another filter may know its client; one with wrong ones does not.
 func TestAllowMissing(t *testing.T) {
-	f := filtertest.MustCompile(t, HTTP(metrics.NewStats()), "basic", &basicv3.BasicAuth{Users: inlineSource(htpasswd), AllowMissing: true, EmitDynamicMetadata: true})
-	for authorization, want := range map[string]filter.Action{"": filter.Continue, "Bearer a": filter.Continue, basicAuthHeader("ann:secret"): filter.Continue, basicAuthHeader("ann:x"): filter.Stop} {
+	f := filtertest.MustCompile(t, HTTP(metrics.NewStats()), "basic", &basicv3.BasicAuth{
+		Users: inlineSource(htpasswd), AllowMissing: true, EmitDynamicMetadata: true,
+	})
+	for authorization, want := range map[string]filter.Action{
+		"": filter.Continue, "Bearer a": filter.Continue, basicAuthHeader("ann:secret"): filter.Continue,
+		basicAuthHeader("ann:x"): filter.Stop,
+	} {
 		x := filtertest.New("GET", "/")
 		if authorization != "" {
 			x.Request.Fields.SetName("authorization", authorization)
@@ -86,7 +101,8 @@ func TestUserListValidation(t *testing.T) {
 		"ann": false, "ann:": false, ":x": false, "ann:secret": false, "ann:$apr1$x": false, "ann:{SHA}short": false,
 		strings.Repeat("ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=\n", 2): false,
 	} {
-		if _, err := parseUserList(&corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: text}}, ""); (err == nil) != ok {
+		if _, err := parseUserList(&corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: text}},
+			""); (err == nil) != ok {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
@@ -95,7 +111,8 @@ func TestUserListValidation(t *testing.T) {
 // Good credentials do not take others past the filter, and a client's quotes do not end the realm.
 func TestRepeatedHeaderAndRealmEscaping(t *testing.T) {
 	f := filtertest.MustCompile(t, HTTP(metrics.NewStats()), "basic", &basicv3.BasicAuth{Users: inlineSource(htpasswd)})
-	x := filtertest.New("GET", `/?a="\`, "authorization: "+basicAuthHeader("ann:secret"), "authorization: "+basicAuthHeader("root:"))
+	x := filtertest.New("GET", `/?a="\`, "authorization: "+basicAuthHeader("ann:secret"),
+		"authorization: "+basicAuthHeader("root:"))
 	f.Request(x)
 	if r := x.TakeReply(); r.Status != 401 || r.Headers[1] != `Basic realm="http://shop.example/?a=\"\\"` {
 		t.Errorf("%+v", r)

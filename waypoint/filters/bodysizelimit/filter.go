@@ -48,7 +48,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 }
 
 func (f *httpFilter) tooLargeReply(body string) filter.Reply {
-	r := callout.PayloadTooLargeReply(fmt.Sprintf("the request body exceeds the limit of %d bytes set by filter %s", f.maxBytes, f.Name()))
+	r := callout.PayloadTooLargeReply(fmt.Sprintf("the request body exceeds the limit of %d bytes set by filter %s",
+		f.maxBytes, f.Name()))
 	r.Body = body
 	return r
 }

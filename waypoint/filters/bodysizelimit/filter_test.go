@@ -12,7 +12,8 @@ import (
 )
 
 func TestOversizedBodyIsRejected(t *testing.T) {
-	f := filtertest.MustCompile(t, HTTP(), "limit", filtertest.ParseJSON(t, &limitv3.BodySizeLimit{}, `{"max_request_bytes": 5}`))
+	f := filtertest.MustCompile(t, HTTP(), "limit",
+		filtertest.ParseJSON(t, &limitv3.BodySizeLimit{}, `{"max_request_bytes": 5}`))
 	for _, c := range []struct {
 		name, header string
 		chunks       []string

@@ -65,7 +65,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	case err != nil:
 		return filter.Abandon
 	case !complete || len(body) > int(maxBytes):
-		return x.Reply(callout.PayloadTooLargeReply(fmt.Sprintf("the request body exceeds the buffer filter's limit of %d bytes", maxBytes)))
+		return x.Reply(callout.PayloadTooLargeReply(
+			fmt.Sprintf("the request body exceeds the buffer filter's limit of %d bytes", maxBytes)))
 	}
 	if !x.Request.Fields.Has(header.ContentLength) {
 		x.Request.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))

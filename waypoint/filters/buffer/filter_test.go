@@ -10,7 +10,8 @@ import (
 )
 
 func TestBuffersBodyUpToLimit(t *testing.T) {
-	f := filtertest.MustCompile(t, HTTP(), "limit", filtertest.ParseJSON(t, &bufferv3.Buffer{}, `{"max_request_bytes": 5}`))
+	f := filtertest.MustCompile(t, HTTP(), "limit",
+		filtertest.ParseJSON(t, &bufferv3.Buffer{}, `{"max_request_bytes": 5}`))
 	wider := filtertest.ParseJSON(t, &bufferv3.BufferPerRoute{}, `{"buffer": {"max_request_bytes": 10}}`)
 	disabled := filtertest.ParseJSON(t, &bufferv3.BufferPerRoute{}, `{"disabled": true}`)
 	for _, c := range []struct {

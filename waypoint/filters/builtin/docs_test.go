@@ -33,7 +33,8 @@ func TestFilterReferenceIsCurrent(t *testing.T) {
 	}
 	want := filterTables()
 	if *update {
-		if err := os.WriteFile(filtersPage, []byte(intro+generatedMark+want), 0o644); err != nil { //nolint:gosec // The page is public.
+		if err := os.WriteFile(filtersPage, []byte(intro+generatedMark+want),
+			0o644); err != nil { //nolint:gosec // The page is public.
 			t.Fatal(err)
 		}
 	} else if got != want {
@@ -46,7 +47,8 @@ func filterTables() string {
 	r, _ := newTestRegistry()
 	var b strings.Builder
 
-	b.WriteString("\n## Supported HTTP filters\n\nEvery HTTP filter chain ends with the `router` filter. These filters can precede it:\n\n")
+	b.WriteString("\n## Supported HTTP filters\n\nEvery HTTP filter chain ends with the `router` filter. These " +
+		"filters can precede it:\n\n")
 	b.WriteString("| Filter | Configuration type | Per-route configuration |\n|---|---|---|\n")
 	for _, name := range sortedByFilter(r.HTTP) {
 		perRoute := "no"
@@ -57,15 +59,18 @@ func filterTables() string {
 	}
 
 	b.WriteString("\n`ExtensionWithMatcher` can wrap any of these filters, or the `composite` filter. ")
-	b.WriteString("Its matcher can read request headers, query parameters, filter state, IP addresses and the destination port.\n")
+	b.WriteString("Its matcher can read request headers, query parameters, filter state, IP addresses and the " +
+		"destination port.\n")
 	b.WriteString("\n## Supported network filters\n\n")
-	b.WriteString("Every filter chain ends with `http_connection_manager` or `tcp_proxy`. These filters can precede it:\n\n")
+	b.WriteString(
+		"Every filter chain ends with `http_connection_manager` or `tcp_proxy`. These filters can precede it:\n\n")
 	b.WriteString("| Filter | Configuration type | Notes |\n|---|---|---|\n")
 	for _, name := range sortedByFilter(r.Network) {
 		fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterName(name), name, networkNotes[filterName(name)])
 	}
 
-	b.WriteString("\n## Supported listener filters\n\n`original_dst`, `http_inspector` and `tls_inspector` are supported.\n")
+	b.WriteString(
+		"\n## Supported listener filters\n\n`original_dst`, `http_inspector` and `tls_inspector` are supported.\n")
 
 	ignored := config.InertExtensions()
 	for name, rule := range xdsfields.Load().TypeRules {
@@ -73,7 +78,8 @@ func filterTables() string {
 			ignored[name] = rule.Reason
 		}
 	}
-	b.WriteString("\n## Ignored filters\n\nThese filters cannot deny a request, so gowaypoint skips them and serves traffic without them.\n\n")
+	b.WriteString("\n## Ignored filters\n\nThese filters cannot deny a request, so gowaypoint skips them and " +
+		"serves traffic without them.\n\n")
 	b.WriteString("| Filter | Configuration type | Effect or reason |\n|---|---|---|\n")
 	for _, name := range sortedByFilter(ignored) {
 		if r.HTTP[name].New == nil && r.Network[name].New == nil {
@@ -84,7 +90,8 @@ func filterTables() string {
 	b.WriteString("\n## Filters that fail closed\n\n" +
 		"Any other filter, such as `oauth2`, `redis_proxy` or `mysql_proxy`, makes its filter chain fail closed. " +
 		"HTTP requests get 500 and TCP connections are closed. " +
-		"This also applies to a filter marked `is_optional`, because skipping it could allow a request that Envoy would deny.\n")
+		"This also applies to a filter marked `is_optional`, because skipping it could allow a request that Envoy " +
+		"would deny.\n")
 	return b.String()
 }
 
@@ -92,7 +99,8 @@ func filterTables() string {
 // than their name suggests.
 var networkNotes = map[string]string{
 	"mongo_proxy": "Traffic is forwarded unchanged. MongoDB commands are not counted, logged or delayed.",
-	"wasm":        "Only the failure policy is supported. TCP plugins do not run, so connections are rejected unless the policy is FAIL_OPEN.",
+	"wasm": "Only the failure policy is supported. TCP plugins do not run, so connections are rejected " +
+		"unless the policy is FAIL_OPEN.",
 }
 
 // filterName returns the short name of a filter, which is the last element of

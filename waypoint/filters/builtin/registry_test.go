@@ -25,12 +25,13 @@ var webPeer = &telemetry.Peer{Workload: "web", Namespace: "shop"}
 
 func newTestRegistry() (filter.Registry, *metrics.Registry) {
 	m := metrics.NewRegistry(metrics.MeshOptions{}, slog.New(slog.DiscardHandler))
-	return builtin.Registry(builtin.Dependencies{Stats: m.Stats, Mesh: m.Mesh, Peer: func(a netip.Addr) *telemetry.Peer {
-		if a == netip.MustParseAddr("10.0.0.1") {
-			return webPeer
-		}
-		return nil
-	}}), m
+	return builtin.Registry(builtin.Dependencies{Stats: m.Stats, Mesh: m.Mesh,
+		Peer: func(a netip.Addr) *telemetry.Peer {
+			if a == netip.MustParseAddr("10.0.0.1") {
+				return webPeer
+			}
+			return nil
+		}}), m
 }
 
 // samples are the resources that a real istiod sent.
@@ -125,7 +126,9 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	if chain.HTTP == nil || !strings.HasPrefix(chain.Name, "inbound-vip|5000|http|") {
 		t.Fatalf("port 5000 leads to %q", chain.Name)
 	}
-	if got := httpFilterNames(chain); got != "envoy.filters.http.rbac envoy.filters.http.grpc_stats envoy.filters.http.fault envoy.filters.http.cors waypoint_upstream_peer_metadata istio.stats" {
+	if got := httpFilterNames(chain); got !=
+		"envoy.filters.http.rbac envoy.filters.http.grpc_stats envoy.filters.http.fault envoy.filters.http.cors "+
+			"waypoint_upstream_peer_metadata istio.stats" {
 		t.Errorf("the chain has %s", got)
 	}
 	for method, want := range map[string]string{"GET": "", "POST": "rbac_access_denied_matched_policy[none]"} {
@@ -168,7 +171,8 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	if err := m.WriteProxy(&text); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{`source_workload="web"`, `response_code="403"`, `source_principal="` + Principal + `"`,
+	for _, want := range []string{`source_workload="web"`, `response_code="403"`,
+		`source_principal="` + Principal + `"`,
 		`envoy_http_rbac{authz_enforce_result="allowed",http_conn_manager_prefix="inbound_0.0.0.0_5000"} 1` + "\n",
 		`envoy_http_rbac{authz_enforce_result="denied",http_conn_manager_prefix="inbound_0.0.0.0_5000"} 1` + "\n",
 		`envoy_tcp{authz_enforce_result="denied",tcp_prefix="rbac"} 1` + "\n"} {

@@ -33,7 +33,8 @@ func TestSimpleRequestFilters(t *testing.T) {
 		`{"filter_enabled":{"default_value":{"numerator":100}},"additional_origins":[{"suffix":".example"}]}`)))
 	keys := MustCompile(t, apikeyauth.HTTP(stats), "a", proto.Message(ParseJSON(t, &keyv3.ApiKeyAuth{},
 		`{"credentials":[{"key":"k","client":"ann"}],"key_sources":[{"header":"x-key"},{"query":"key"}],"forwarding":{"header":"x-out","hide_credentials":true}}`)))
-	set := MustCompile(t, setmetadata.HTTP(stats), "a", proto.Message(ParseJSON(t, &setv3.Config{}, `{"metadata":[{"metadata_namespace":"ns","value":{"a":"b"}}]}`)))
+	set := MustCompile(t, setmetadata.HTTP(stats), "a",
+		proto.Message(ParseJSON(t, &setv3.Config{}, `{"metadata":[{"metadata_namespace":"ns","value":{"a":"b"}}]}`)))
 	body := MustCompile(t, jsontometadata.HTTP(stats), "a", proto.Message(ParseJSON(t, &jsonv3.JsonToMetadata{},
 		`{"request_rules":{"rules":[{"selectors":[{"key":"a"},{"key":"b"}],"on_present":{"metadata_namespace":"ns","key":"c"},"on_missing":{"metadata_namespace":"ns","key":"c","value":"none"}}]}}`)))
 	tags := MustCompile(t, iptagging.HTTP(stats), "a", proto.Message(ParseJSON(t, &tagsv3.IPTagging{},

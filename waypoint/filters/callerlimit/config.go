@@ -145,7 +145,8 @@ func parseRate(text string) (count float64, period time.Duration, err error) {
 		period, _ = time.ParseDuration(unit) // An error leaves it zero.
 	}
 	if err != nil || math.IsNaN(count) || count <= 0 || period <= 0 {
-		return 0, 0, fmt.Errorf(`invalid value %q: must be a positive count per period, such as "50/s", "5/m" or "100/10m"`, text)
+		return 0, 0, fmt.Errorf(
+			`invalid value %q: must be a positive count per period, such as "50/s", "5/m" or "100/10m"`, text)
 	}
 	return count, period, nil
 }

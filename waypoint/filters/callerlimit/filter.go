@@ -185,7 +185,8 @@ func (l *limiter) takeTokens(charges []charge) (longest *charge) {
 
 // describe names the limit and the caller for the log and the admin UI.
 func (l *limiter) describeRejection(limit *limit, r *extend.Request) string {
-	return fmt.Sprintf("%s exceeded the rate limit %s (%s) of WasmPlugin %s", limit.groupBy.describeCaller(r), limit.name, limit.summary, l.plugin)
+	return fmt.Sprintf("%s exceeded the rate limit %s (%s) of WasmPlugin %s", limit.groupBy.describeCaller(r),
+		limit.name, limit.summary, l.plugin)
 }
 
 func (l *limiter) logDryRun(limit *limit, r *extend.Request, service string) {

@@ -65,7 +65,9 @@ func newRequest(words string) *filter.Exchange {
 	x.Conn.State.Set(filter.PeerPrincipalKey, x.Record.PeerPrincipal, filter.NotShared)
 	x.Record.FilterChain = "inbound-vip|" + values["port"] + "|http|" + values["to"]
 	if issuer, subject, ok := strings.Cut(values["jwt"], "/"); ok {
-		claims, _ := structpb.NewValue(map[string]any{"iss": issuer, "sub": subject, "org": map[string]any{"id": len(subject)}})
+		claims, _ := structpb.NewValue(map[string]any{
+			"iss": issuer, "sub": subject, "org": map[string]any{"id": len(subject)},
+		})
 		x.Metadata.Set("envoy.filters.http.jwt_authn", "payload", claims)
 	}
 	return x
@@ -94,7 +96,8 @@ func TestLimits(t *testing.T) {
 		"per namespace": {"push limits: [{rate: 1/s, per: Namespace}]",
 			"=> ok", "as=web/back => 1", "as=web2/front => ok"},
 		"per header, or per client without it": {`push limits: [{rate: 1/s, per: "header:X-User"}]`,
-			"user=ann => ok", "user=ann as=web/back => 1", "user=bob => ok", "=> ok", "user= => 1", "as=web/back => ok"},
+			"user=ann => ok", "user=ann as=web/back => 1", "user=bob => ok", "=> ok", "user= => 1",
+			"as=web/back => ok"},
 		"a header value cannot select a client's bucket": {`push limits: [{rate: 1/s, per: "header:x-user"}]`,
 			"as=web/back user=spiffe://cluster.local/ns/web/sa/front => ok", "=> ok"},
 		"per claim and issuer": {`push limits: [{rate: 1/s, per: "claim:sub"}]`,
@@ -146,14 +149,16 @@ func TestRejectionReply(t *testing.T) {
 		`{rate: 1/h}`: client + " exceeded the rate limit limits[0] (1/h) of WasmPlugin shop.limits",
 		`{name: users, rate: 1/h, per: "header:x-user"}`: client +
 			` with header x-user "ann" exceeded the rate limit users (1/h per header x-user) of WasmPlugin shop.limits`,
-		`{rate: 1/h, per: "header:x-api-key"}`: client + " exceeded the rate limit limits[0] (1/h per header x-api-key) of WasmPlugin shop.limits",
+		`{rate: 1/h, per: "header:x-api-key"}`: client +
+			" exceeded the rate limit limits[0] (1/h per header x-api-key) of WasmPlugin shop.limits",
 	} {
 		f, x := mustCompile(t, newRegistry(), "limits: ["+config+"]"), newRequest("user=ann")
 		f.Request(x)
 		f.Request(x)
 		r := x.TakeReply()
 		code, _ := r.GRPCStatus.Code()
-		if r.Status != 429 || code != 8 || r.Flag != telemetry.FlagRateLimited || r.Cause != failures.RateLimited || r.Reason != want {
+		if r.Status != 429 || code != 8 || r.Flag != telemetry.FlagRateLimited || r.Cause != failures.RateLimited ||
+			r.Reason != want {
 			t.Errorf("%s: got %+v, want the reason %q", config, r, want)
 		}
 	}
@@ -166,12 +171,14 @@ func TestCountersAndDryRunLog(t *testing.T) {
 		sendRequest(f, "")
 	}
 	want := map[Series]uint64{
-		{"shop.limits", "trial", true}: 2, {"shop.limits", "limits[1]", false}: 1, {"shop.limits", "limits[2]", false}: 0,
+		{"shop.limits", "trial", true}: 2, {"shop.limits", "limits[1]", false}: 1,
+		{"shop.limits", "limits[2]", false}: 0,
 	}
 	if got := maps.Collect(r.Exceeded); !maps.Equal(got, want) {
 		t.Errorf("got the counters %v, want %v", got, want)
 	}
-	if all := r.events.All(); len(all) != 1 || all[0].Count != 2 || !strings.Contains(fmt.Sprint(all[0].Event), "sa/front exceeded the rate limit trial") {
+	if all := r.events.All(); len(all) != 1 || all[0].Count != 2 ||
+		!strings.Contains(fmt.Sprint(all[0].Event), "sa/front exceeded the rate limit trial") {
 		t.Errorf("got the events %+v", all)
 	}
 	runtime.KeepAlive(f)
@@ -253,7 +260,8 @@ func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 				x.TakeReply()
 			}
 			if grown := heap() - before; allowed < want || allowed > want+1 || grown > 2<<20 {
-				t.Errorf("total %s: %d requests were allowed and the heap grew by %d bytes, want %d and at most 2 MiB", total, allowed, grown, want)
+				t.Errorf("total %s: %d requests were allowed and the heap grew by %d bytes, want %d and at most 2 MiB",
+					total, allowed, grown, want)
 			}
 			if sendRequest(f, "user=ann") == "ok" {
 				t.Error("another client's bucket was evicted")
@@ -265,7 +273,8 @@ func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 				t.Error("another client got no new buckets")
 			}
 			time.Sleep(time.Minute)
-			if sendRequest(f, "as=other/inventor user=x") != "ok" || sendRequest(f, "as=other/inventor user=y") != "ok" {
+			if sendRequest(f, "as=other/inventor user=x") != "ok" ||
+				sendRequest(f, "as=other/inventor user=y") != "ok" {
 				t.Error("full buckets were not released")
 			}
 		})

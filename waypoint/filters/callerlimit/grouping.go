@@ -103,6 +103,8 @@ func (p grouping) describeCaller(r *extend.Request) string {
 // isCredential reports whether a header probably holds a secret, which must not be
 // logged.
 func isCredential(header string) bool {
-	return slices.ContainsFunc([]string{"auth", "cookie", "credential", "jwt", "key", "pass", "secret", "session", "token"},
+	return slices.ContainsFunc([]string{
+		"auth", "cookie", "credential", "jwt", "key", "pass", "secret", "session", "token",
+	},
 		func(word string) bool { return strings.Contains(header, word) })
 }

@@ -60,10 +60,14 @@ func (m Match) compile(namespace string) (authz.Chain, error) {
 		return nil, nil
 	}
 	gateway := istio.Object{Namespace: namespace, Name: "waypoint"}
-	rules, err := istio.Compile([]istio.Policy{{Namespace: namespace, Name: Name, Spec: &securityv1beta1.AuthorizationPolicy{
-		TargetRefs: []*typev1beta1.PolicyTargetReference{{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: gateway.Name}},
-		Rules:      []*securityv1beta1.Rule{rule},
-	}}}, istio.Target{Gateway: gateway})
+	rules, err := istio.Compile([]istio.Policy{
+		{Namespace: namespace, Name: Name, Spec: &securityv1beta1.AuthorizationPolicy{
+			TargetRefs: []*typev1beta1.PolicyTargetReference{
+				{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: gateway.Name},
+			},
+			Rules: []*securityv1beta1.Rule{rule},
+		}},
+	}, istio.Target{Gateway: gateway})
 	if err != nil {
 		return nil, errors.New(policyPathPrefix.ReplaceAllString(err.Error(), ""))
 	}

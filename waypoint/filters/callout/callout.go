@@ -81,7 +81,10 @@ func SelectMetadata(namespaces []string, find func(namespace string) *structpb.S
 
 // TooLong is the answer to a request whose body is longer than allowed. why is for the log.
 func PayloadTooLargeReply(reason string) filter.Reply {
-	return filter.Reply{Status: http.StatusRequestEntityTooLarge, Body: "Payload Too Large", Details: "request_payload_too_large", Cause: failures.BadRequest, Reason: reason}
+	return filter.Reply{
+		Status: http.StatusRequestEntityTooLarge, Body: "Payload Too Large", Details: "request_payload_too_large",
+		Cause: failures.BadRequest, Reason: reason,
+	}
 }
 
 // Share is a fraction of requests.

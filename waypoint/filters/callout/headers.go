@@ -15,7 +15,8 @@ import (
 // that is wrong, two requests could be taken for one.
 func IsFramingHeader(name string) bool {
 	switch name {
-	case "content-length", "transfer-encoding", "connection", "proxy-connection", "keep-alive", "upgrade", "te", "trailer":
+	case "content-length", "transfer-encoding", "connection", "proxy-connection", "keep-alive", "upgrade",
+		"te", "trailer":
 		return true
 	}
 	return false
@@ -74,7 +75,8 @@ func SetPseudoHeader(h *message.Head, name, value string) bool {
 			return false
 		}
 		h.Status = status
-	case name == ":path" && request && (strings.HasPrefix(value, "/") || value == "*") && !strings.ContainsAny(value, " #"):
+	case name == ":path" && request && (strings.HasPrefix(value, "/") || value == "*") &&
+		!strings.ContainsAny(value, " #"):
 		h.Path = value
 	case name == ":method" && request && IsValidHeader(value, ""):
 		h.Method = value

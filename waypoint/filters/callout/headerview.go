@@ -28,7 +28,8 @@ func NewHeaderView(h *message.Head) HeaderView {
 func (v HeaderView) Lines(yield func(name, value string)) {
 	if h := v.Head; h != nil {
 		for _, p := range [...][2]string{
-			{":authority", h.Authority}, {":path", h.Path}, {":method", h.Method}, {":scheme", h.Scheme}, {":status", v.status()}, {"upgrade", h.Upgrade}, {"connection", h.Connection},
+			{":authority", h.Authority}, {":path", h.Path}, {":method", h.Method}, {":scheme", h.Scheme},
+			{":status", v.status()}, {"upgrade", h.Upgrade}, {"connection", h.Connection},
 			{transferEncoding, v.transferCoding()},
 		} {
 			if p[1] != "" {

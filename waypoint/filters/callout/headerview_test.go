@@ -18,11 +18,15 @@ func TestHeaderViewSet(t *testing.T) {
 		name, value string
 		want        SetResult
 	}{
-		{request, "x-a", "1", HeaderSet}, {trailers, "x-a", "1", HeaderSet}, {request, "x a", "1", InvalidHeader}, {request, "x-a", "1\r\nb: 2", InvalidHeader},
-		{request, "host", "shop", HeaderSet}, {request, "host", "a\nb", InvalidPseudoHeader}, {response, "host", "shop", InvalidHeader},
-		{request, ":path", "/a", HeaderSet}, {request, ":path", "a", InvalidPseudoHeader}, {response, ":path", "/a", InvalidPseudoHeader}, {trailers, ":path", "/a", PseudoInTrailers},
+		{request, "x-a", "1", HeaderSet}, {trailers, "x-a", "1", HeaderSet}, {request, "x a", "1", InvalidHeader},
+		{request, "x-a", "1\r\nb: 2", InvalidHeader},
+		{request, "host", "shop", HeaderSet}, {request, "host", "a\nb", InvalidPseudoHeader},
+		{response, "host", "shop", InvalidHeader},
+		{request, ":path", "/a", HeaderSet}, {request, ":path", "a", InvalidPseudoHeader},
+		{response, ":path", "/a", InvalidPseudoHeader}, {trailers, ":path", "/a", PseudoInTrailers},
 		{response, ":status", "404", HeaderSet}, {response, ":status", "101", InvalidPseudoHeader},
-		{request, "content-length", "1", ProtectedHeader}, {withLength, "content-length", "1", HeaderSet}, {withLength, "transfer-encoding", "chunked", ProtectedHeader},
+		{request, "content-length", "1", ProtectedHeader}, {withLength, "content-length", "1", HeaderSet},
+		{withLength, "transfer-encoding", "chunked", ProtectedHeader},
 	} {
 		h := c.of()
 		got := h.Set(c.name, c.value, false)

@@ -21,13 +21,17 @@ func NewMutationRules(c *rulesv3.HeaderMutationRules) (*MutationRules, error) {
 		return nil, nil
 	}
 	r := &MutationRules{
-		disallowAll: c.GetDisallowAll().GetValue(), disallowSystem: c.GetDisallowSystem().GetValue(), allowRouting: c.GetAllowAllRouting().GetValue(),
-		allowEnvoy: c.GetAllowEnvoy().GetValue(), disallowIsError: c.GetDisallowIsError().GetValue(),
+		disallowAll: c.GetDisallowAll().GetValue(), disallowSystem: c.GetDisallowSystem().GetValue(),
+		allowRouting: c.GetAllowAllRouting().GetValue(),
+		allowEnvoy:   c.GetAllowEnvoy().GetValue(), disallowIsError: c.GetDisallowIsError().GetValue(),
 	}
 	for _, e := range []struct {
 		name, text string
 		to         **regexp.Regexp
-	}{{"allow_expression", c.GetAllowExpression().GetRegex(), &r.allowed}, {"disallow_expression", c.GetDisallowExpression().GetRegex(), &r.disallowed}} {
+	}{
+		{"allow_expression", c.GetAllowExpression().GetRegex(), &r.allowed},
+		{"disallow_expression", c.GetDisallowExpression().GetRegex(), &r.disallowed},
+	} {
 		if e.text == "" {
 			continue
 		}

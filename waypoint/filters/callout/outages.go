@@ -64,11 +64,15 @@ func (t *OutageTracker) Problems() (list []problems.Problem) {
 			continue
 		}
 		p := problems.Problem{
-			Kind: problems.ServiceDown, Reason: key.description + " is unavailable; requests are allowed without calling it", Error: o.err.Error(), Affects: "cluster " + key.cluster,
-			Serves: problems.ServesAll, Since: o.since, Hint: "Check that the service is running and that the configured port is correct.",
+			Kind: problems.ServiceDown, Reason: key.description +
+				" is unavailable; requests are allowed without calling it", Error: o.err.Error(),
+			Affects: "cluster " + key.cluster,
+			Serves:  problems.ServesAll, Since: o.since,
+			Hint: "Check that the service is running and that the configured port is correct.",
 		}
 		if o.deniesRequests {
-			p.Reason, p.Serves = key.description+" is unavailable; requests that depend on it are denied", problems.ServesNone
+			p.Reason, p.Serves = key.description+" is unavailable; requests that depend on it are denied",
+				problems.ServesNone
 		}
 		list = append(list, p)
 	}

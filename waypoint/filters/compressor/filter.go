@@ -45,9 +45,10 @@ type Options struct {
 
 // HTTP returns the compiler.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
-	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *compressorv3.Compressor) (filter.HTTP, error) {
-		return compile(base, name, c, o)
-	})
+	out := filter.NewStatsCompiler(
+		func(base string, name filter.Named, c *compressorv3.Compressor) (filter.HTTP, error) {
+			return compile(base, name, c, o)
+		})
 	return filter.WithPerRoute(out, func(c *compressorv3.CompressorPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
@@ -78,8 +79,10 @@ type direction struct {
 const defaultMinLength = 30
 
 var defaultContentTypes = []string{
-	"text/html", "text/plain", "text/css", "application/javascript", "application/x-javascript", "text/javascript", "text/x-javascript",
-	"text/ecmascript", "text/js", "text/jscript", "text/x-js", "application/ecmascript", "application/x-json", "application/xml",
+	"text/html", "text/plain", "text/css", "application/javascript", "application/x-javascript", "text/javascript",
+	"text/x-javascript",
+	"text/ecmascript", "text/js", "text/jscript", "text/x-js", "application/ecmascript", "application/x-json",
+	"application/xml",
 	"application/json", "image/svg+xml", "text/xml", "application/xhtml+xml",
 }
 
@@ -87,14 +90,17 @@ func compile(base string, name filter.Named, c *compressorv3.Compressor, o Optio
 	r := c.GetResponseDirectionConfig()
 	f := &httpFilter{
 		Named: name, chooseFirst: c.GetChooseFirst(),
-		disableOnEtag: r.GetDisableOnEtagHeader(), weakenEtag: r.GetWeakenEtagOnCompress(), removeAcceptEncoding: r.GetRemoveAcceptEncodingHeader(),
-		statusHeaderEnabled: r.GetStatusHeaderEnabled(), uncompressibleCodes: r.GetUncompressibleResponseCodes(),
+		disableOnEtag: r.GetDisableOnEtagHeader(), weakenEtag: r.GetWeakenEtagOnCompress(),
+		removeAcceptEncoding: r.GetRemoveAcceptEncodingHeader(),
+		statusHeaderEnabled:  r.GetStatusHeaderEnabled(), uncompressibleCodes: r.GetUncompressibleResponseCodes(),
 	}
 	common := r.GetCommonConfig()
 	if r == nil { // the fields that came before it
-		f.disableOnEtag, f.removeAcceptEncoding = c.GetDisableOnEtagHeader(), c.GetRemoveAcceptEncodingHeader() //nolint:staticcheck // deprecated, and in use
+		f.disableOnEtag, f.removeAcceptEncoding = c.GetDisableOnEtagHeader(),
+			c.GetRemoveAcceptEncodingHeader() //nolint:staticcheck // deprecated, and in use
 		common = &compressorv3.Compressor_CommonDirectionConfig{
-			Enabled: c.GetRuntimeEnabled(), MinContentLength: c.GetContentLength(), ContentType: c.GetContentType(), //nolint:staticcheck // as above
+			Enabled: c.GetRuntimeEnabled(), MinContentLength: c.GetContentLength(),
+			ContentType: c.GetContentType(), //nolint:staticcheck // as above
 		}
 	}
 	var err error
@@ -102,7 +108,11 @@ func compile(base string, name filter.Named, c *compressorv3.Compressor, o Optio
 		return nil, fmt.Errorf("compressor_library.typed_config: %w", err)
 	}
 	if f.codec == nil {
-		return &filter.Noop{Named: name, NoteList: []string{"compressor_library: this library is not included in this binary; responses are not compressed"}}, nil
+		return &filter.Noop{
+			Named: name, NoteList: []string{
+				"compressor_library: this library is not included in this binary; responses are not compressed",
+			},
+		}, nil
 	}
 	f.NoteList = f.codec.notes
 	base += "compressor." + c.GetCompressorLibrary().GetName() + "." + f.codec.statName + "."
@@ -122,12 +132,16 @@ func compile(base string, name filter.Named, c *compressorv3.Compressor, o Optio
 	return f, nil
 }
 
-func newDirection(stats *metrics.Stats, base string, c *compressorv3.Compressor_CommonDirectionConfig) (d direction, err error) {
+func newDirection(
+	stats *metrics.Stats, base string, c *compressorv3.Compressor_CommonDirectionConfig,
+) (d direction, err error) {
 	d = direction{
-		enabled: xdsvalue.Or(c.GetEnabled().GetDefaultValue(), true), minLength: uint64(c.GetMinContentLength().GetValue()), contentTypes: defaultContentTypes,
+		enabled:   xdsvalue.Or(c.GetEnabled().GetDefaultValue(), true),
+		minLength: uint64(c.GetMinContentLength().GetValue()), contentTypes: defaultContentTypes,
 		compressed: stats.EnvoyCounter(base + "compressed"), notCompressed: stats.EnvoyCounter(base + "not_compressed"),
 		tooSmall:          stats.EnvoyCounter(base + "content_length_too_small"),
-		uncompressedBytes: stats.EnvoyCounter(base + "total_uncompressed_bytes"), compressedBytes: stats.EnvoyCounter(base + "total_compressed_bytes"),
+		uncompressedBytes: stats.EnvoyCounter(base + "total_uncompressed_bytes"),
+		compressedBytes:   stats.EnvoyCounter(base + "total_compressed_bytes"),
 	}
 	if d.minLength == 0 {
 		d.minLength = defaultMinLength
@@ -192,7 +206,9 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 			}
 			if r.codec == nil {
 				r.responseEnabled = wrapperspb.Bool(false)
-				r.NoteList = append(r.NoteList, "overrides.compressor_library: this library is not included in this binary; responses are not compressed")
+				r.NoteList = append(r.NoteList,
+					"overrides.compressor_library: this library is not included in this binary; responses are "+
+						"not compressed")
 			}
 		}
 	}
@@ -226,7 +242,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // fits tells whether a request is to be compressed.
 func (d *direction) shouldCompressRequest(r *message.Head) bool {
 	tunnel := r.Upgrade != "" || r.Method == http.MethodConnect
-	return d.enabled && !tunnel && d.isLongEnough(&r.Fields) && d.allowsContentType(&r.Fields) && !hasHeader(&r.Fields, "content-encoding")
+	return d.enabled && !tunnel && d.isLongEnough(&r.Fields) && d.allowsContentType(&r.Fields) &&
+		!hasHeader(&r.Fields, "content-encoding")
 }
 
 // Response compresses the answer.

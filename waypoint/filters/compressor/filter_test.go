@@ -25,11 +25,14 @@ const libraryTemplate = `"compressor_library":{"name":"l","typed_config":{"@type
 func buildFilter(t testing.TB, stats *metrics.Stats, library, config string) filter.HTTP {
 	t.Helper()
 	title := strings.ToUpper(library[:1]) + library[1:]
-	return MustCompile(t, HTTP(Options{Stats: stats}), library, ParseJSON(t, &compressorv3.Compressor{}, "{"+fmt.Sprintf(libraryTemplate, library, title)+config+"}"))
+	return MustCompile(t, HTTP(Options{Stats: stats}), library,
+		ParseJSON(t, &compressorv3.Compressor{}, "{"+fmt.Sprintf(libraryTemplate, library, title)+config+"}"))
 }
 
 // answer sends a request through a chain, and an answer back: a text of some length with the given headers. It returns the answer's head.
-func roundTrip(t testing.TB, chain []filter.HTTP, accept string, length int, headers ...string) (*filter.Exchange, *header.Fields) {
+func roundTrip(
+	t testing.TB, chain []filter.HTTP, accept string, length int, headers ...string,
+) (*filter.Exchange, *header.Fields) {
 	t.Helper()
 	x := New("GET", "/")
 	if accept != "none" {
@@ -64,7 +67,9 @@ func finishChain(chain []filter.HTTP, x *filter.Exchange) {
 
 // What was chosen for one request is not chosen for the next.
 func TestPooledNegotiationIsReset(t *testing.T) {
-	chain := []filter.HTTP{buildFilter(t, metrics.NewStats(), "gzip", ""), buildFilter(t, metrics.NewStats(), "zstd", "")}
+	chain := []filter.HTTP{
+		buildFilter(t, metrics.NewStats(), "gzip", ""), buildFilter(t, metrics.NewStats(), "zstd", ""),
+	}
 	x, _ := roundTrip(t, chain, "zstd, gzip", -1)
 	c := x.Local(negotiationKey{}).(*negotiation)
 	if _, err := RunBodyFilters(x, nil, "a text"); err != nil {
@@ -137,8 +142,10 @@ func TestAcceptEncoding(t *testing.T) {
 	stats := metrics.NewStats()
 	chain := []filter.HTTP{buildFilter(t, stats, "zstd", ""), buildFilter(t, stats, "gzip", "")}
 	for accept, want := range map[string]string{
-		"gzip": "gzip", "zstd": "zstd", "gzip,zstd": "gzip", "zstd;q=0.5, gzip": "gzip", "*": "zstd", "gzip;q=0.9,*": "zstd", "*;q=0,gzip": "gzip",
-		"zstd;q=0,*": "gzip", "none": "", "": "", "identity": "", "gzip;q=0.1,identity": "", "GZIP": "", "gzip;q=x": "", "gzip;q=0": "", "br": "", "br,gzip": "gzip",
+		"gzip": "gzip", "zstd": "zstd", "gzip,zstd": "gzip", "zstd;q=0.5, gzip": "gzip", "*": "zstd",
+		"gzip;q=0.9,*": "zstd", "*;q=0,gzip": "gzip",
+		"zstd;q=0,*": "gzip", "none": "", "": "", "identity": "", "gzip;q=0.1,identity": "", "GZIP": "", "gzip;q=x": "",
+		"gzip;q=0": "", "br": "", "br,gzip": "gzip",
 	} {
 		x, h := roundTrip(t, chain, accept, 1000)
 		got, _ := h.Get("content-encoding")
@@ -148,7 +155,9 @@ func TestAcceptEncoding(t *testing.T) {
 		}
 		finishChain(chain, x)
 	}
-	both := []filter.HTTP{buildFilter(t, stats, "gzip", `,"choose_first":true`), buildFilter(t, stats, "zstd", `,"choose_first":true`)}
+	both := []filter.HTTP{
+		buildFilter(t, stats, "gzip", `,"choose_first":true`), buildFilter(t, stats, "zstd", `,"choose_first":true`),
+	}
 	if _, h := roundTrip(t, both, "zstd,gzip", 1000); headerValue(h, "content-encoding") != "gzip" {
 		t.Errorf("of two that are preferred, %q is taken and not the client's last", headerValue(h, "content-encoding"))
 	}
@@ -165,7 +174,10 @@ func headerValue(h *header.Fields, name string) string {
 
 // Why answers stay as they are, as Envoy says it.
 func TestStatusHeader(t *testing.T) {
-	chain := []filter.HTTP{buildFilter(t, metrics.NewStats(), "gzip", `,"response_direction_config":{"status_header_enabled":true,"disable_on_etag_header":true}`)}
+	chain := []filter.HTTP{
+		buildFilter(t, metrics.NewStats(), "gzip",
+			`,"response_direction_config":{"status_header_enabled":true,"disable_on_etag_header":true}`),
+	}
 	for _, c := range []struct {
 		length  int
 		headers []string
@@ -211,7 +223,8 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	}
 
 	f = buildFilter(t, metrics.NewStats(), "brotli", "")
-	if x, h := roundTrip(t, []filter.HTTP{f}, "br", 1000); len(Notes(f)) != 1 || h.Len() != 2 || len(CallbacksOf(x).BodyFilters) > 0 {
+	if x, h := roundTrip(t, []filter.HTTP{f}, "br", 1000); len(Notes(f)) != 1 || h.Len() != 2 ||
+		len(CallbacksOf(x).BodyFilters) > 0 {
 		t.Errorf("without the library: notes %q, %v", Notes(f), h.All())
 	}
 }

@@ -132,7 +132,8 @@ func compileZstd(config proto.Message) (Settings, error) {
 		level = 3 // the library's default
 	}
 	options := []zstd.EOption{
-		zstd.WithEncoderLevel(zstd.EncoderLevelFromZstd(level)), zstd.WithEncoderCRC(c.GetEnableChecksum()), zstd.WithWindowSize(zstdWindow),
+		zstd.WithEncoderLevel(zstd.EncoderLevelFromZstd(level)), zstd.WithEncoderCRC(c.GetEnableChecksum()),
+		zstd.WithWindowSize(zstdWindow),
 		zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true),
 	}
 	s := Settings{Memory: zstdMemory, New: func(w io.Writer) Writer {

@@ -50,8 +50,9 @@ type negotiationCounters struct {
 func newNegotiationCounters(stats *metrics.Stats, base string) negotiationCounters {
 	c := func(name string) *metrics.Counter { return stats.EnvoyCounter(base + name) }
 	return negotiationCounters{c("no_accept_header"), c("not_compressed_etag"), [numOutcomes]*metrics.Counter{
-		outcomeInvalid: c("header_not_valid"), outcomeIdentity: c("header_identity"), outcomeWildcard: c("header_wildcard"),
-		outcomeUsed: c("header_compressor_used"), outcomeOvershadowed: c("header_compressor_overshadowed"),
+		outcomeInvalid: c("header_not_valid"), outcomeIdentity: c("header_identity"),
+		outcomeWildcard: c("header_wildcard"),
+		outcomeUsed:     c("header_compressor_used"), outcomeOvershadowed: c("header_compressor_overshadowed"),
 	}}
 }
 
@@ -149,7 +150,9 @@ func (c *negotiation) selectEncoding(x *filter.Exchange, accept string) (string,
 			offers = append(offers, o)
 		}
 	}
-	candidates := slices.DeleteFunc(available, func(name string) bool { return slices.Contains(offers, offer{name, 0}) }) // weight 0: not this one
+	candidates := slices.DeleteFunc(available, func(name string) bool {
+		return slices.Contains(offers, offer{name, 0})
+	}) // weight 0: not this one
 	if len(candidates) == 0 {
 		return "", outcomeInvalid
 	}

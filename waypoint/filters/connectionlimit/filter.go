@@ -29,8 +29,10 @@ import (
 func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 	return filter.NewCompiler(func(name filter.Named, c *limitv3.ConnectionLimit) (filter.Network, error) {
 		return &networkFilter{
-			Named: name, maxConnections: c.GetMaxConnections().GetValue(), delay: c.GetDelay().AsDuration(), disabled: !callout.IsEnabled(c.GetRuntimeEnabled()),
-			limited: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"), openConns: map[uint64]bool{},
+			Named: name, maxConnections: c.GetMaxConnections().GetValue(), delay: c.GetDelay().AsDuration(),
+			disabled:  !callout.IsEnabled(c.GetRuntimeEnabled()),
+			limited:   stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"),
+			openConns: map[uint64]bool{},
 		}, nil
 	})
 }

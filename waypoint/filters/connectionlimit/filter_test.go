@@ -12,7 +12,8 @@ import (
 )
 
 func TestConnectionsAboveLimitAreRejected(t *testing.T) {
-	f := MustCompile(t, Network(metrics.NewStats()), "a", ParseJSON(t, &limitv3.ConnectionLimit{}, `{"stat_prefix":"a","max_connections":2,"delay":"1s"}`)).(*networkFilter)
+	f := MustCompile(t, Network(metrics.NewStats()), "a", ParseJSON(t, &limitv3.ConnectionLimit{},
+		`{"stat_prefix":"a","max_connections":2,"delay":"1s"}`)).(*networkFilter)
 	connect := func(id uint64) *filter.Denial { return f.Connect(&filter.Conn{ID: id}) }
 	end := func(id uint64) { f.Report(&telemetry.Record{ConnectionID: id}, filter.SessionClosed) }
 	if connect(1) != nil || connect(2) != nil {

@@ -38,7 +38,8 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return newCompile
 func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compiler[filter.HTTP] {
 	out := filter.NewCompiler(func(name filter.Named, _ *corsv3.Cors) (filter.HTTP, error) {
 		return &httpFilter{Named: name, randN: randN,
-			originValid: stats.Counter("http.cors.origin_valid"), originInvalid: stats.Counter("http.cors.origin_invalid")}, nil
+			originValid:   stats.Counter("http.cors.origin_valid"),
+			originInvalid: stats.Counter("http.cors.origin_invalid")}, nil
 	})
 	return filter.WithPerRoute(out, compile)
 }
@@ -58,19 +59,26 @@ type policy struct {
 
 func compile(c *corsv3.CorsPolicy) (*policy, error) {
 	p := &policy{
-		allowMethods: c.GetAllowMethods(), allowHeaders: c.GetAllowHeaders(), exposeHeaders: c.GetExposeHeaders(), maxAge: c.GetMaxAge(),
-		allowCredentials: c.GetAllowCredentials().GetValue(), allowPrivateNetwork: c.GetAllowPrivateNetworkAccess().GetValue(),
-		forwardUnmatched: xdsvalue.Or(c.GetForwardNotMatchingPreflights(), true), // Envoy's default
+		allowMethods: c.GetAllowMethods(), allowHeaders: c.GetAllowHeaders(), exposeHeaders: c.GetExposeHeaders(),
+		maxAge:              c.GetMaxAge(),
+		allowCredentials:    c.GetAllowCredentials().GetValue(),
+		allowPrivateNetwork: c.GetAllowPrivateNetworkAccess().GetValue(),
+		forwardUnmatched:    xdsvalue.Or(c.GetForwardNotMatchingPreflights(), true), // Envoy's default
 	}
-	p.enabled, p.shadow = p.compileFraction("filter_enabled", c.GetFilterEnabled(), callout.AllRequests), p.compileFraction("shadow_enabled", c.GetShadowEnabled(), callout.Fraction{})
+	p.enabled, p.shadow = p.compileFraction("filter_enabled", c.GetFilterEnabled(), callout.AllRequests),
+		p.compileFraction("shadow_enabled", c.GetShadowEnabled(), callout.Fraction{})
 	var err error
-	if p.origins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: c.GetAllowOriginStringMatch()}); err != nil {
+	if p.origins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{
+		Patterns: c.GetAllowOriginStringMatch(),
+	}); err != nil {
 		return nil, fmt.Errorf("allow_origin_string_match: %w", err)
 	}
 	return p, nil
 }
 
-func (p *policy) compileFraction(field string, f *corev3.RuntimeFractionalPercent, fallback callout.Fraction) callout.Fraction {
+func (p *policy) compileFraction(
+	field string, f *corev3.RuntimeFractionalPercent, fallback callout.Fraction,
+) callout.Fraction {
 	if f.GetRuntimeKey() != "" {
 		p.NoteList = append(p.NoteList, field+".runtime_key: Envoy runtime keys are not supported; using default_value")
 	}
@@ -122,7 +130,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if x.Request.Method != http.MethodOptions || requestedMethod == "" || !ok && p.forwardUnmatched {
 		return filter.Continue
 	}
-	return x.Reply(filter.Reply{Status: http.StatusOK, Details: "cors_response", Headers: p.preflightHeaders(x, o, ok, requestedMethod)})
+	return x.Reply(filter.Reply{
+		Status: http.StatusOK, Details: "cors_response", Headers: p.preflightHeaders(x, o, ok, requestedMethod),
+	})
 }
 
 // preflight are the headers of the answer. An origin that is not allowed gets them too, without its name: the browser then

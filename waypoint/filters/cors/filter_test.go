@@ -15,7 +15,9 @@ import (
 
 // exchange runs a request, and the response if there is one; the result is the headers of the preflight's answer, or of the
 // backend's, as "name: value" lines.
-func roundTrip(t *testing.T, stats *metrics.Stats, policy, method string, headers ...string) (preflight bool, responseHeaders []string) {
+func roundTrip(
+	t *testing.T, stats *metrics.Stats, policy, method string, headers ...string,
+) (preflight bool, responseHeaders []string) {
 	t.Helper()
 	c := newCompiler(stats, func(n uint64) uint64 { return n / 2 })
 	f := MustCompile(t, c, "envoy.filters.http.cors", &corsv3.Cors{}).(*httpFilter)
@@ -50,7 +52,9 @@ const istiodPolicy = `{"allow_origin_string_match":[{"exact":"https://a.example"
 	"expose_headers":"x-c","max_age":"86400","allow_credentials":true,"filter_enabled":{"default_value":{"numerator":100}}}`
 
 func TestCORS(t *testing.T) {
-	preflightRequest := []string{"origin: https://a.example", "access-control-request-method: PUT", "access-control-request-headers: x-q"}
+	preflightRequest := []string{
+		"origin: https://a.example", "access-control-request-method: PUT", "access-control-request-headers: x-q",
+	}
 	for name, c := range map[string]struct {
 		policy, method string
 		headers        []string
@@ -58,37 +62,62 @@ func TestCORS(t *testing.T) {
 		want           []string
 	}{
 		"no policy": {method: "OPTIONS", headers: preflightRequest},
-		"preflight": {policy: istiodPolicy, method: "OPTIONS", headers: preflightRequest, preflight: true, want: []string{
-			"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true",
-			"access-control-allow-methods: GET,POST", "access-control-allow-headers: x-a,x-b", "access-control-max-age: 86400",
-			"access-control-expose-headers: x-c"}},
+		"preflight": {policy: istiodPolicy, method: "OPTIONS", headers: preflightRequest,
+			preflight: true, want: []string{
+				"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true",
+				"access-control-allow-methods: GET,POST", "access-control-allow-headers: x-a,x-b",
+				"access-control-max-age: 86400",
+				"access-control-expose-headers: x-c"}},
 		"a simple request": {policy: istiodPolicy, method: "GET", headers: preflightRequest[:1], want: []string{
-			"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true", "access-control-expose-headers: x-c"}},
-		"OPTIONS that is no preflight": {policy: istiodPolicy, method: "OPTIONS", headers: preflightRequest[:1], want: []string{
-			"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true", "access-control-expose-headers: x-c"}},
-		"no origin":                  {policy: istiodPolicy, method: "OPTIONS", headers: preflightRequest[1:]},
-		"another origin":             {policy: istiodPolicy, method: "GET", headers: []string{"origin: https://b.example"}},
-		"another origin's preflight": {policy: istiodPolicy, method: "OPTIONS", headers: []string{"origin: https://b.example", preflightRequest[1]}},
+			"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true",
+			"access-control-expose-headers: x-c"}},
+		"OPTIONS that is no preflight": {policy: istiodPolicy, method: "OPTIONS",
+			headers: preflightRequest[:1], want: []string{
+				"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true",
+				"access-control-expose-headers: x-c"}},
+		"no origin": {policy: istiodPolicy, method: "OPTIONS", headers: preflightRequest[1:]},
+		"another origin": {
+			policy: istiodPolicy, method: "GET", headers: []string{"origin: https://b.example"},
+		},
+		"another origin's preflight": {
+			policy: istiodPolicy, method: "OPTIONS",
+			headers: []string{"origin: https://b.example", preflightRequest[1]},
+		},
 		"another origin's preflight, not forwarded": {
 			policy: `{"allow_origin_string_match":[{"exact":"https://a.example"}],"allow_methods":"GET","forward_not_matching_preflights":false}`,
-			method: "OPTIONS", headers: []string{"origin: https://b.example", preflightRequest[1]}, preflight: true, want: []string{"access-control-allow-methods: GET"}},
-		"everybody, everything": {policy: `{"allow_origin_string_match":[{"exact":"*"}],"allow_methods":"*","allow_headers":"*"}`,
-			method: "OPTIONS", headers: preflightRequest, preflight: true, want: []string{"access-control-allow-origin: https://a.example",
-				"access-control-allow-methods: PUT", "access-control-allow-headers: x-q"}},
+			method: "OPTIONS", headers: []string{"origin: https://b.example", preflightRequest[1]}, preflight: true,
+			want: []string{"access-control-allow-methods: GET"}},
+		"everybody, everything": {
+			policy: `{"allow_origin_string_match":[{"exact":"*"}],"allow_methods":"*","allow_headers":"*"}`,
+			method: "OPTIONS", headers: preflightRequest, preflight: true,
+			want: []string{"access-control-allow-origin: https://a.example",
+				"access-control-allow-methods: PUT", "access-control-allow-headers: x-q"},
+		},
 		"private network": {policy: `{"allow_origin_string_match":[{"exact":"*"}],"allow_private_network_access":true}`,
-			method: "OPTIONS", headers: append(preflightRequest, "access-control-request-private-network: true"), preflight: true,
-			want: []string{"access-control-allow-origin: https://a.example", "access-control-allow-private-network: true"}},
-		"half of the requests, the other half": {policy: `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{"numerator":50}}}`,
-			method: "OPTIONS", headers: preflightRequest},
-		"half of the requests and one in a hundred": {policy: `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{"numerator":5100,"denominator":"TEN_THOUSAND"}}}`,
-			method: "GET", headers: preflightRequest[:1], want: []string{"access-control-allow-origin: https://a.example"}},
-		"shadow only": {policy: `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{}},"shadow_enabled":{"default_value":{"numerator":100}}}`,
-			method: "OPTIONS", headers: preflightRequest},
+			method: "OPTIONS", headers: append(preflightRequest, "access-control-request-private-network: true"),
+			preflight: true,
+			want: []string{
+				"access-control-allow-origin: https://a.example", "access-control-allow-private-network: true",
+			}},
+		"half of the requests, the other half": {
+			policy: `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{"numerator":50}}}`,
+			method: "OPTIONS", headers: preflightRequest,
+		},
+		"half of the requests and one in a hundred": {
+			policy: `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{"numerator":5100,"denominator":"TEN_THOUSAND"}}}`,
+			method: "GET", headers: preflightRequest[:1],
+			want: []string{"access-control-allow-origin: https://a.example"},
+		},
+		"shadow only": {
+			policy: `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{}},"shadow_enabled":{"default_value":{"numerator":100}}}`,
+			method: "OPTIONS", headers: preflightRequest,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			preflight, got := roundTrip(t, metrics.NewStats(), c.policy, c.method, c.headers...)
 			if preflight != c.preflight || !slices.Equal(got, c.want) {
-				t.Errorf("answered: %v, want %v\n%s\nwant\n%s", preflight, c.preflight, strings.Join(got, "\n"), strings.Join(c.want, "\n"))
+				t.Errorf("answered: %v, want %v\n%s\nwant\n%s", preflight, c.preflight, strings.Join(got, "\n"),
+					strings.Join(c.want, "\n"))
 			}
 		})
 	}
@@ -118,9 +147,15 @@ func TestOriginMatchers(t *testing.T) {
 		{`{"exact":"https://A","ignore_case":true}`, []string{"https://a"}, []string{"https://b"}},
 		{`{"exact":"k","ignore_case":true}`, []string{"K"}, []string{"\u212a"}},
 		{`{"prefix":"https://a."}`, []string{"https://a.b"}, []string{"http://a.b"}},
-		{`{"suffix":".a.example"}`, []string{"https://x.a.example"}, []string{"https://a.example", "https://x.a.example.evil"}},
+		{
+			`{"suffix":".a.example"}`, []string{"https://x.a.example"},
+			[]string{"https://a.example", "https://x.a.example.evil"},
+		},
 		{`{"contains":"a.e"}`, []string{"https://a.example"}, []string{"https://b"}},
-		{`{"safe_regex":{"regex":"https://(a|b)\\.example"}}`, []string{"https://a.example", "https://b.example"}, []string{"https://a.example.evil", "xhttps://a.example"}},
+		{
+			`{"safe_regex":{"regex":"https://(a|b)\\.example"}}`, []string{"https://a.example", "https://b.example"},
+			[]string{"https://a.example.evil", "xhttps://a.example"},
+		},
 		{`{"safe_regex":{"regex":"a"},"ignore_case":true}`, []string{"a"}, []string{"A"}},
 		{`{"safe_regex":{"regex":".*"}}`, []string{"https://a.example"}, nil},
 	} {
@@ -147,7 +182,8 @@ func TestUnsupportedConfig(t *testing.T) {
 			t.Errorf("%s compiled", m)
 		}
 	}
-	p, err := compile(ParseJSON(t, &corsv3.CorsPolicy{}, `{"filter_enabled":{"runtime_key":"x","default_value":{"numerator":100}}}`))
+	p, err := compile(ParseJSON(t, &corsv3.CorsPolicy{},
+		`{"filter_enabled":{"runtime_key":"x","default_value":{"numerator":100}}}`))
 	if err != nil || len(p.Notes()) != 1 {
 		t.Errorf("notes %q, error %v", p.Notes(), err)
 	}

@@ -30,7 +30,9 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *csrfv3.CsrfPolicy) (filter.HTTP, error) {
 		p, err := compile(c)
 		counter := func(suffix string) *metrics.Counter { return stats.EnvoyCounter(base + "csrf." + suffix) }
-		return &httpFilter{name, p, counter("missing_source_origin"), counter("request_invalid"), counter("request_valid")}, err
+		return &httpFilter{
+			name, p, counter("missing_source_origin"), counter("request_invalid"), counter("request_valid"),
+		}, err
 	})
 	return filter.WithPerRoute(out, compile)
 }
@@ -41,9 +43,14 @@ type policy struct {
 }
 
 func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
-	p := &policy{enabled: callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests), shadow: callout.RuntimeFraction(c.GetShadowEnabled(), callout.Fraction{})}
+	p := &policy{
+		enabled: callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
+		shadow:  callout.RuntimeFraction(c.GetShadowEnabled(), callout.Fraction{}),
+	}
 	var err error
-	if p.additionalOrigins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: c.GetAdditionalOrigins()}); err != nil {
+	if p.additionalOrigins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{
+		Patterns: c.GetAdditionalOrigins(),
+	}); err != nil {
 		err = fmt.Errorf("additional_origins: %w", err)
 	}
 	return p, err
@@ -83,7 +90,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	return x.Reply(filter.Reply{
-		Status: http.StatusForbidden, Body: "Invalid origin", Details: "csrf_origin_mismatch", Cause: failures.BadRequest, Reason: fmt.Sprintf("cross-site request from origin %q is not allowed", source),
+		Status: http.StatusForbidden, Body: "Invalid origin", Details: "csrf_origin_mismatch",
+		Cause: failures.BadRequest, Reason: fmt.Sprintf("cross-site request from origin %q is not allowed", source),
 	})
 }
 

@@ -67,7 +67,8 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 		n, b.err = 0, b.input.err
 	case b.outputBytes > lib.maxRatio*b.input.bytes+lib.chunkSize:
 		n, b.err = 0, &filter.Reply{
-			Status: http.StatusRequestEntityTooLarge, Details: "decompressor_ratio_exceeded", Cause: failures.FilterFailed,
+			Status: http.StatusRequestEntityTooLarge, Details: "decompressor_ratio_exceeded",
+			Cause:  failures.FilterFailed,
 			Reason: fmt.Sprintf("the %s body expands by more than a factor of %d", lib.encoding, lib.maxRatio),
 		}
 	case err == nil:

@@ -34,7 +34,10 @@ type coding struct {
 func codings() []coding {
 	return []coding{
 		{"gzip", "gzip.decompressor.v3.Gzip", func(w io.Writer) compressor.Writer { return gzip.NewWriter(w) }},
-		{"br", "brotli.decompressor.v3.Brotli", func(w io.Writer) compressor.Writer { return brotlilib.NewWriterLevel(w, 2) }},
+		{
+			"br", "brotli.decompressor.v3.Brotli",
+			func(w io.Writer) compressor.Writer { return brotlilib.NewWriterLevel(w, 2) },
+		},
 		{"zstd", "zstd.decompressor.v3.Zstd", func(w io.Writer) compressor.Writer {
 			z, _ := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1))
 			return z
@@ -52,9 +55,12 @@ func (c coding) compress(text string) []byte {
 
 func (c coding) buildFilter(t *testing.T, budget *h2.Budget, settings string) filter.HTTP {
 	t.Helper()
-	config := filtertest.ParseJSON(t, &decompressorv3.Decompressor{}, `{"decompressor_library": {"name": "lib", "typed_config":
+	config := filtertest.ParseJSON(t, &decompressorv3.Decompressor{},
+		`{"decompressor_library": {"name": "lib", "typed_config":
 		{"@type": "type.googleapis.com/envoy.extensions.compression.`+c.configType+`"}}`+settings+`}`)
-	return filtertest.MustCompile(t, HTTP(Options{Stats: metrics.NewStats(), Budget: budget, Libraries: brotli.Libraries()}), "f", config)
+	return filtertest.MustCompile(t, HTTP(Options{
+		Stats: metrics.NewStats(), Budget: budget, Libraries: brotli.Libraries(),
+	}), "f", config)
 }
 
 // source is a compressed body that arrives through a reader.
@@ -65,7 +71,9 @@ func (readerSource) Trailer() *header.Fields { return nil }
 func (readerSource) Close()                  {}
 
 // start passes a request through the filter and returns its decompressed body.
-func (c coding) startRequest(t *testing.T, budget *h2.Budget, compressed io.Reader) (filter.BodySource, *filtertest.FakeCallbacks) {
+func (c coding) startRequest(
+	t *testing.T, budget *h2.Budget, compressed io.Reader,
+) (filter.BodySource, *filtertest.FakeCallbacks) {
 	t.Helper()
 	x := filtertest.New("POST", "/", "content-encoding: "+c.name)
 	callbacks := filtertest.CallbacksOf(x)
@@ -91,7 +99,10 @@ func TestDecompressBody(t *testing.T) {
 		}{
 			{name: "long", input: valid, want: long.String()},
 			{name: "empty"},
-			{name: "small with a high ratio", input: c.compress(strings.Repeat("a", 4000)), want: strings.Repeat("a", 4000)},
+			{
+				name: "small with a high ratio", input: c.compress(strings.Repeat("a", 4000)),
+				want: strings.Repeat("a", 4000),
+			},
 			{name: "ratio exceeded", input: c.compress(strings.Repeat("a", 4<<20)), status: 413},
 			{name: "truncated", input: valid[:len(valid)/2], status: 400},
 			{name: "truncated header", input: valid[:1], status: 400},
@@ -170,14 +181,18 @@ func TestRequestHeaders(t *testing.T) {
 			fmt.Sprintf(common, `"ignore_no_transform_header": true`),
 			[]string{"content-encoding: gzip", "cache-control: no-transform"}, "||gzip",
 		},
-		{fmt.Sprintf(common, `"enabled": {"default_value": false, "runtime_key": "k"}`), []string{"content-encoding: gzip"}, "gzip|5|gzip"},
+		{
+			fmt.Sprintf(common, `"enabled": {"default_value": false, "runtime_key": "k"}`),
+			[]string{"content-encoding: gzip"}, "gzip|5|gzip",
+		},
 		{`, "request_direction_config": {"advertise_accept_encoding": false}`, nil, "|5|"},
 	} {
 		x := filtertest.New("POST", "/", append(c.headers, "content-length: 5")...)
 		filtertest.CallbacksOf(x).Body = []byte("12345")
 		codings()[0].buildFilter(t, nil, c.settings).Request(x)
 		value := func(name string) string { v, _ := x.Request.Get(name); return v }
-		if got := value("content-encoding") + "|" + value("content-length") + "|" + value("accept-encoding"); got != c.want {
+		if got := value("content-encoding") + "|" + value("content-length") + "|" +
+			value("accept-encoding"); got != c.want {
 			t.Errorf("%s %q: got %q, want %q", c.settings, c.headers, got, c.want)
 		}
 	}

@@ -107,5 +107,6 @@ func openZstd(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 		return nil, err
 	}
 	// With a concurrency of 1, the decoder starts no goroutine and needs no Close.
-	return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(window))
+	return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
+		zstd.WithDecoderMaxWindow(window))
 }

@@ -76,7 +76,8 @@ func (s *scriptedService) Check(ctx context.Context, q *servicev3.CheckRequest) 
 	s.mu.Lock()
 	if a.GetRequest().Time = nil; s.firstPeers == nil {
 		s.firstPeers = proto.CloneOf(a)
-	} else if proto.Equal(a.GetSource(), s.firstPeers.GetSource()) && proto.Equal(a.GetDestination(), s.firstPeers.GetDestination()) {
+	} else if proto.Equal(a.GetSource(), s.firstPeers.GetSource()) &&
+		proto.Equal(a.GetDestination(), s.firstPeers.GetDestination()) {
 		a.Source, a.Destination = nil, nil
 	}
 	s.mu.Unlock()
@@ -167,8 +168,12 @@ func runSharedCases(t *testing.T) {
 	go func() { _ = server.Serve(overGRPC) }() // ends with Stop
 	t.Cleanup(server.Stop)
 	go func() { _ = http.Serve(overHTTP, s) }() //nolint:gosec // ends with the listener
-	o := deps.Deps{Stats: metrics.NewStats(), Clusters: newClusterManagerWith(t, network, staticCluster("authz", at(2), compiled.UpstreamHTTP2), staticCluster("authz-http", at(3), compiled.UpstreamHTTP1),
-		staticCluster("closed", at(1), compiled.UpstreamHTTP2))}
+	o := deps.Deps{
+		Stats: metrics.NewStats(), Clusters: newClusterManagerWith(t, network,
+			staticCluster("authz", at(2), compiled.UpstreamHTTP2),
+			staticCluster("authz-http", at(3), compiled.UpstreamHTTP1),
+			staticCluster("closed", at(1), compiled.UpstreamHTTP2)),
+	}
 
 	var got strings.Builder
 	for _, c := range s.Cases {
@@ -187,14 +192,18 @@ func runSharedCases(t *testing.T) {
 			return map[string]any{"authz": config}
 		}
 		plan := &structpb.Struct{Fields: map[string]*structpb.Value{"plan": structpb.NewStringValue("gold")}}
-		r := &route.Route{VirtualHost: &route.VirtualHost{Config: &route.Config{}, Scope: route.Scope{FilterConfigs: configs(c.Host)}}, Scope: route.Scope{FilterConfigs: configs(c.Route)},
+		r := &route.Route{VirtualHost: &route.VirtualHost{
+			Config: &route.Config{}, Scope: route.Scope{FilterConfigs: configs(c.Host)},
+		}, Scope: route.Scope{FilterConfigs: configs(c.Route)},
 			Metadata: &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{"plans": plan}}}
 		for _, request := range c.Requests {
 			s.lastRequest.Store("nobody")
 			x := parseExchange(request)
-			CallbacksOf(x).MatchedRoute, CallbacksOf(x).Cluster, CallbacksOf(x).PerRouteConfig = r, "pod", r.FilterConfig("authz", nil)
+			CallbacksOf(x).MatchedRoute, CallbacksOf(x).Cluster, CallbacksOf(x).PerRouteConfig = r, "pod",
+				r.FilterConfig("authz", nil)
 			outcome := runAndDescribe(f, x)
-			fmt.Fprintf(&got, "%s\n  asked %s\n  %s\n\n", request, abbreviate(s.lastRequest.Load().(string)), abbreviate(outcome))
+			fmt.Fprintf(&got, "%s\n  asked %s\n  %s\n\n", request, abbreviate(s.lastRequest.Load().(string)),
+				abbreviate(outcome))
 		}
 	}
 	const file = "testdata/cases.txt"
@@ -263,7 +272,8 @@ func parseExchange(request string) *filter.Exchange {
 		CallbacksOf(x).Body = []byte(body)
 	}
 	if _, marked := x.Request.Get("x-mark"); marked {
-		x.Metadata.SetString("envoy.filters.http.rbac", "istio_ext_authz_shadow_effective_policy_id", "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]")
+		x.Metadata.SetString("envoy.filters.http.rbac", "istio_ext_authz_shadow_effective_policy_id",
+			"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]")
 	}
 	return x
 }
@@ -285,7 +295,8 @@ func runAndDescribe(f filter.HTTP, x *filter.Exchange) string {
 	switch f.Request(x) {
 	case filter.Stop:
 		r := x.TakeReply()
-		return fmt.Sprintf("answers %d %s%s, GRPC %d: %s %q", r.Status, r.Details, formatHeaders(r.Headers), r.GRPCStatus, telemetry.FlagsOf(r.Flag), r.Body)
+		return fmt.Sprintf("answers %d %s%s, GRPC %d: %s %q", r.Status, r.Details, formatHeaders(r.Headers),
+			r.GRPCStatus, telemetry.FlagsOf(r.Flag), r.Body)
 	case filter.Abandon:
 		return "client is no longer waiting for the response"
 	}

@@ -48,11 +48,13 @@ type baseConfig interface {
 
 func newBaseFilter(name filter.Named, c baseConfig, o *deps.Deps) (f *baseFilter, err error) {
 	if c.GetBootstrapMetadataLabelsKey() != "" {
-		return nil, errors.New("bootstrap_metadata_labels_key: not supported; the authorization service would not receive the labels")
+		return nil, errors.New(
+			"bootstrap_metadata_labels_key: not supported; the authorization service would not receive the labels")
 	}
 	f = &baseFilter{
 		Deps: o, Named: name, failOpen: c.GetFailureModeAllow(), shadow: c.GetShadowMode(),
-		includeCertificate: c.GetIncludePeerCertificate(), includeTLSSession: c.GetIncludeTlsSession(), metadataNamespaces: c.GetMetadataContextNamespaces(),
+		includeCertificate: c.GetIncludePeerCertificate(), includeTLSSession: c.GetIncludeTlsSession(),
+		metadataNamespaces: c.GetMetadataContextNamespaces(),
 	}
 	if m := c.GetFilterEnabledMetadata(); m != nil {
 		f.enabledMatcher, err = route.CompileMetadataMatch(m)
@@ -93,7 +95,9 @@ func (f *baseFilter) decisionFor(policy string, allowed, dryRun bool) *rbac.Poli
 }
 
 // describe describes a connection, with metadata of its own or of a request. Who its two ends are is filter state inside a tunnel; Envoy names nobody there.
-func (f *baseFilter) attributeContext(c *filter.Conn, state func(key string) (string, bool), m *filter.Metadata) *servicev3.AttributeContext {
+func (f *baseFilter) attributeContext(
+	c *filter.Conn, state func(key string) (string, bool), m *filter.Metadata,
+) *servicev3.AttributeContext {
 	peer := func(at netip.AddrPort, principal, key string) *servicev3.AttributeContext_Peer {
 		if principal == "" {
 			principal, _ = state(key)
@@ -101,7 +105,8 @@ func (f *baseFilter) attributeContext(c *filter.Conn, state func(key string) (st
 		return &servicev3.AttributeContext_Peer{Address: socketAddress(at), Principal: callout.SanitizeUTF8(principal)}
 	}
 	a := &servicev3.AttributeContext{
-		Source: peer(c.Remote, c.PeerURISAN, filter.PeerPrincipalKey), Destination: peer(c.Local, c.LocalURISAN, filter.LocalPrincipalKey),
+		Source:          peer(c.Remote, c.PeerURISAN, filter.PeerPrincipalKey),
+		Destination:     peer(c.Local, c.LocalURISAN, filter.LocalPrincipalKey),
 		MetadataContext: callout.SelectMetadata(f.metadataNamespaces, m.Struct),
 	}
 	if cert := c.Handshake.Peer(); f.includeCertificate && cert != nil {
@@ -118,5 +123,6 @@ func socketAddress(a netip.AddrPort) *corev3.Address {
 		return nil
 	}
 	return &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{
-		Address: a.Addr().Unmap().String(), PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: uint32(a.Port())}}}}
+		Address:       a.Addr().Unmap().String(),
+		PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: uint32(a.Port())}}}}
 }

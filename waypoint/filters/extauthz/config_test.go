@@ -25,23 +25,36 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 	)
 	for config, want := range map[string]string{
 		``: "grpc_service or http_service is required",
-		`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`:                                                                                 "transport_api_version: must be V3",
-		`"transport_api_version":"V3","grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"a"}}`:                         "google_grpc.target_uri",
-		grpcService + `,"filter_enabled_metadata":{"filter":"f","path":[{"key":"k"}],"value":{"string_match":{"safe_regex":{"regex":"("}}}}`: "filter_enabled_metadata.",
-		grpcService + `,"bootstrap_metadata_labels_key":"labels"`:                                                                            "bootstrap_metadata_labels_key: ",
-		grpcService + `,"allowed_headers":` + bad:                                                                                            "allowed_headers.",
-		grpcService + `,"disallowed_headers":` + bad:                                                                                         "disallowed_headers.",
-		grpcService + `,"decoder_header_mutation_rules":{"allow_expression":{"regex":"("}}`:                                                  "decoder_header_mutation_rules.allow_expression: ",
-		grpcService + `,"decoder_header_mutation_rules":{"disallow_expression":{"regex":"a)|(b"}}`:                                           "decoder_header_mutation_rules.disallow_expression: ",
-		`"http_service":{"server_uri":{"uri":"http://a","cluster":"","timeout":"1s"}}`:                                                       "luster",
-		`"http_service":{` + httpService + `,"authorization_request":{"headers_to_add":[{"key":"host","value":"a"}]}}`:                       "http_service.authorization_request.headers",
+		`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`:                                                         "transport_api_version: must be V3",
+		`"transport_api_version":"V3","grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"a"}}`: "google_grpc.target_uri",
+		grpcService +
+			`,"filter_enabled_metadata":{"filter":"f","path":[{"key":"k"}],"value":{"string_match":{"safe_regex":{"regex":"("}}}}`: "filter_enabled_metadata.",
+		grpcService +
+			`,"bootstrap_metadata_labels_key":"labels"`: "bootstrap_metadata_labels_key: ",
+		grpcService + `,"allowed_headers":` +
+			bad: "allowed_headers.",
+		grpcService + `,"disallowed_headers":` +
+			bad: "disallowed_headers.",
+		grpcService +
+			`,"decoder_header_mutation_rules":{"allow_expression":{"regex":"("}}`: "decoder_header_mutation_rules.allow_expression: ",
+		grpcService +
+			`,"decoder_header_mutation_rules":{"disallow_expression":{"regex":"a)|(b"}}`: "decoder_header_mutation_rules.disallow_expression: ",
+		`"http_service":{"server_uri":{"uri":"http://a","cluster":"","timeout":"1s"}}`: "luster",
+		`"http_service":{` + httpService +
+			`,"authorization_request":{"headers_to_add":[{"key":"host","value":"a"}]}}`: "http_service.authorization_request.headers",
 		`"http_service":{}`: "server_uri.cluster is empty",
-		`"http_service":{` + httpService + `,"path_prefix":"check"}`:                                                            `path "check" must start with /`,
-		`"http_service":{` + httpService + `,"path_override":"/a b"}`:                                                           `path "/a b" must`,
-		`"http_service":{` + httpService + `,"path_override":"/a","path_prefix":"/b"}`:                                          "may not both be set",
-		`"http_service":{` + httpService + `,"authorization_response":{"allowed_upstream_headers":` + bad + `}}`:                "http_service.authorization_response.allowed_upstream_headers.",
-		`"http_service":{` + httpService + `,"authorization_request":{"allowed_headers":` + bad + `}}`:                          "allowed_headers.",
-		`"http_service":{` + httpService + `,"authorization_request":{"allowed_headers":` + any + `}},"allowed_headers":` + any: "allowed_headers: must be set in only one place",
+		`"http_service":{` + httpService +
+			`,"path_prefix":"check"}`: `path "check" must start with /`,
+		`"http_service":{` + httpService +
+			`,"path_override":"/a b"}`: `path "/a b" must`,
+		`"http_service":{` + httpService +
+			`,"path_override":"/a","path_prefix":"/b"}`: "may not both be set",
+		`"http_service":{` + httpService + `,"authorization_response":{"allowed_upstream_headers":` + bad +
+			`}}`: "http_service.authorization_response.allowed_upstream_headers.",
+		`"http_service":{` + httpService + `,"authorization_request":{"allowed_headers":` + bad +
+			`}}`: "allowed_headers.",
+		`"http_service":{` + httpService + `,"authorization_request":{"allowed_headers":` + any +
+			`}},"allowed_headers":` + any: "allowed_headers: must be set in only one place",
 	} {
 		c := ParseJSON(t, &authzv3.ExtAuthz{}, "{"+config+"}")
 		if f, err := HTTP(o).New("authz", c); err == nil || !strings.Contains(err.Error(), want) {
@@ -53,7 +66,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`{"check_settings":{"grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"a"}}}}`:     "check_settings.",
 		`{"check_settings":{"http_service":{"path_prefix":"/a"}}}`:                                               "check_settings.http_service",
 	} {
-		if _, err := HTTP(o).NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, config)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := HTTP(o).NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, config)); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v; want %q", config, err, want)
 		}
 	}
@@ -66,7 +80,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`{"stat_prefix":"tcp","transport_api_version":"V3"}`:                       "grpc_service",
 		`{"stat_prefix":"tcp","grpc_service":{"envoy_grpc":{"cluster_name":"c"}}}`: "V3",
 	} {
-		if _, err := Network(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{}, config)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Network(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{}, config)); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v; want %q", config, err, want)
 		}
 	}

@@ -30,7 +30,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if routeConfig != nil && routeConfig.disabled {
 		return filter.Continue
 	}
-	if enabled := f.enabledFraction.Sample(); !enabled || f.enabledMatcher != nil && !f.enabledMatcher.Match(x.Metadata.Get) {
+	if enabled := f.enabledFraction.Sample(); !enabled ||
+		f.enabledMatcher != nil && !f.enabledMatcher.Match(x.Metadata.Get) {
 		f.counters.disabled.Inc()
 		if f.denyAtDisable {
 			return f.failClosed(x, f.errorStatus, detailsError, "the filter is disabled and deny_at_disable is set")
@@ -101,7 +102,9 @@ func (f *httpFilter) contextExtensions(x *filter.Exchange, routeConfig *perRoute
 }
 
 // obey does what the service says.
-func (f *httpFilter) applyResult(x *filter.Exchange, a *checkResult, routeCluster string, elapsed time.Duration) filter.Action {
+func (f *httpFilter) applyResult(
+	x *filter.Exchange, a *checkResult, routeCluster string, elapsed time.Duration,
+) filter.Action {
 	if a.hasUnknownAction && f.validateMutations {
 		return f.rejectInvalidResponse(x, routeCluster, "a header has an unknown append_action")
 	}
@@ -134,7 +137,10 @@ func (f *httpFilter) applyResult(x *filter.Exchange, a *checkResult, routeCluste
 		}
 		status := statusOr(a.status, http.StatusForbidden)
 		f.recordDecision(x, false, deniedReason(status))
-		return x.Reply(filter.Reply{Status: status, Body: body, Details: detailsDenied, Flag: telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders()})
+		return x.Reply(filter.Reply{
+			Status: status, Body: body, Details: detailsDenied, Flag: telemetry.FlagUnauthorizedExternalService,
+			Headers: a.replyHeaders(),
+		})
 	}
 	f.counters.inc("error", routeCluster)
 	if f.failOpen {
@@ -150,13 +156,15 @@ func (f *httpFilter) applyResult(x *filter.Exchange, a *checkResult, routeCluste
 	}
 	f.recordDecision(x, false, failedReasonPrefix+a.errorReason)
 	return x.Reply(filter.Reply{Status: statusOr(a.status, f.errorStatus), Body: a.body, Details: detailsError,
-		Flag: telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders(), Cause: failures.AuthorizationService, Reason: a.errorReason})
+		Flag: telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders(),
+		Cause: failures.AuthorizationService, Reason: a.errorReason})
 }
 
 // invalid answers for a service whose answer cannot be obeyed.
 func (f *httpFilter) rejectInvalidResponse(x *filter.Exchange, routeCluster, reason string) filter.Action {
 	f.counters.inc("invalid", routeCluster)
-	return f.failClosed(x, http.StatusInternalServerError, detailsInvalid, "invalid response from the authorization service: "+reason)
+	return f.failClosed(x, http.StatusInternalServerError, detailsInvalid,
+		"invalid response from the authorization service: "+reason)
 }
 
 // refuse answers for a request that may not pass whatever the service says of it, with shadow_mode neither.
@@ -177,7 +185,8 @@ func (f *httpFilter) storeMetadata(x *filter.Exchange, a *checkResult, elapsed t
 	}
 	x.Metadata.Merge(metadataNamespace, a.metadata)
 	if a.outcome == outcomeAllowed {
-		x.Metadata.Set(metadataNamespace, "ext_authz_duration", structpb.NewNumberValue(float64(elapsed.Milliseconds())))
+		x.Metadata.Set(metadataNamespace, "ext_authz_duration",
+			structpb.NewNumberValue(float64(elapsed.Milliseconds())))
 	}
 }
 

@@ -42,23 +42,52 @@ func TestCheckResponseIsApplied(t *testing.T) {
 		{"", back("content-length", `"append":true`), passes + "x-pod=1"},
 
 		{reroute, `{}`, passes + "x-pod=1"},
-		{reroute, `{"ok_response":{"headers_to_remove":["x-a"]}}`, "passes GET /?b=2 shop.example, and back x-pod=1, by another route"},
-		{reroute, `{"ok_response":{"query_parameters_to_remove":["b"]}}`, "passes GET / shop.example x-a=1, and back x-pod=1, by another route"},
-		{"", `{"ok_response":{"query_parameters_to_set":[{"key":"a","value":"1"}],"query_parameters_to_remove":["b"]}}`, "passes GET /?a=1 shop.example x-a=1, and back x-pod=1"},
+		{
+			reroute, `{"ok_response":{"headers_to_remove":["x-a"]}}`,
+			"passes GET /?b=2 shop.example, and back x-pod=1, by another route",
+		},
+		{
+			reroute, `{"ok_response":{"query_parameters_to_remove":["b"]}}`,
+			"passes GET / shop.example x-a=1, and back x-pod=1, by another route",
+		},
+		{
+			"", `{"ok_response":{"query_parameters_to_set":[{"key":"a","value":"1"}],"query_parameters_to_remove":["b"]}}`, "passes GET /?a=1 shop.example x-a=1, and back x-pod=1",
+		},
 		{"", query("a&", "1"), invalid},
 		{"", query("a", "1#"), invalid},
 		{strict, query("a", "1"), "passes GET /?a=1&b=2 shop.example x-a=1, and back x-pod=1"},
 		{strict, query("%20", "1"), invalid},
 		{strict, query("a", "%20"), invalid},
 
-		{"", `{"status":{"code":7},"denied_response":{` + badHeader + `}}`, `answers 403 ext_authz_denied, GRPC 0: UAEX ""`},
-		{"", `{"status":{"code":7},"error_response":{` + badHeader + `}}`, `answers 403 ext_authz_error, GRPC 0: UAEX ""`},
+		{
+			"", `{"status":{"code":7},"denied_response":{` + badHeader + `}}`,
+			`answers 403 ext_authz_denied, GRPC 0: UAEX ""`,
+		},
+		{
+			"", `{"status":{"code":7},"error_response":{` + badHeader + `}}`,
+			`answers 403 ext_authz_error, GRPC 0: UAEX ""`,
+		},
 		{strict, `{"status":{"code":7},"error_response":{` + badHeader + `}}`, invalid},
-		{"", `{"status":{"code":7},"denied_response":{"status":{"code":199}}}`, `answers 403 ext_authz_denied, GRPC 0: UAEX ""`},
-		{"", `{"status":{"code":7},"denied_response":{"status":{"code":599}}}`, `answers 599 ext_authz_denied, GRPC 0: UAEX ""`},
-		{"", `{"status":{"code":7},"denied_response":{"status":{"code":600}}}`, `answers 403 ext_authz_denied, GRPC 0: UAEX ""`},
-		{`,"max_denied_response_body_bytes":1`, `{"status":{"code":7},"denied_response":{"body":"no"}}`, `answers 403 ext_authz_denied, GRPC 0: UAEX "n"`},
-		{`,"max_denied_response_body_bytes":9`, `{"status":{"code":7},"denied_response":{"body":"no"}}`, `answers 403 ext_authz_denied, GRPC 0: UAEX "no"`},
+		{
+			"", `{"status":{"code":7},"denied_response":{"status":{"code":199}}}`,
+			`answers 403 ext_authz_denied, GRPC 0: UAEX ""`,
+		},
+		{
+			"", `{"status":{"code":7},"denied_response":{"status":{"code":599}}}`,
+			`answers 599 ext_authz_denied, GRPC 0: UAEX ""`,
+		},
+		{
+			"", `{"status":{"code":7},"denied_response":{"status":{"code":600}}}`,
+			`answers 403 ext_authz_denied, GRPC 0: UAEX ""`,
+		},
+		{
+			`,"max_denied_response_body_bytes":1`, `{"status":{"code":7},"denied_response":{"body":"no"}}`,
+			`answers 403 ext_authz_denied, GRPC 0: UAEX "n"`,
+		},
+		{
+			`,"max_denied_response_body_bytes":9`, `{"status":{"code":7},"denied_response":{"body":"no"}}`,
+			`answers 403 ext_authz_denied, GRPC 0: UAEX "no"`,
+		},
 		{`,"failure_mode_allow":true`, `{"status":{"code":7},"error_response":{}}`, passes + "x-pod=1"},
 	} {
 		w.setResponse(c.response)
@@ -83,7 +112,8 @@ func TestAllowedQueryCharacters(t *testing.T) {
 			t.Errorf("it matters where %q stands", s)
 		}
 	}
-	if want := `!"$%'()*+,-./0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[\]^_` + "`abcdefghijklmnopqrstuvwxyz{|}~"; plain.String() != want {
+	if want := `!"$%'()*+,-./0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[\]^_` +
+		"`abcdefghijklmnopqrstuvwxyz{|}~"; plain.String() != want {
 		t.Errorf("%q, want %q", plain.String(), want)
 	}
 	if want := "*-.0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz"; strict.String() != want {
@@ -97,14 +127,18 @@ func TestInvalidResponseReason(t *testing.T) {
 	const forbidden = `,"decoder_header_mutation_rules":{"disallow_all":true,"disallow_is_error":true}`
 	for _, c := range []struct{ config, response, want string }{
 		{``, `"query_parameters_to_set":[{"key":"a","value":"b c"}]`, `query parameter "a" is not URL-encoded`},
-		{`,"validate_mutations":true`, `"query_parameters_to_set":[{"key":"a","value":"b/c"}]`, `query parameter "a" contains reserved characters`},
+		{
+			`,"validate_mutations":true`, `"query_parameters_to_set":[{"key":"a","value":"b/c"}]`,
+			`query parameter "a" contains reserved characters`,
+		},
 		{forbidden, `"headers":[{"header":{"key":"x-a","value":"1"}}]`, `not allowed to set header "x-a"`},
 		{forbidden, `"headers_to_remove":["x-a"]`, `not allowed to remove header "x-a"`},
 	} {
 		w.setResponse(`{"ok_response":{` + c.response + `}}`)
 		x := New("GET", "/")
 		w.grpcFilter("grpc", c.config).Request(x)
-		if r := x.TakeReply(); r.Cause != failures.AuthorizationService || r.Reason != "invalid response from the authorization service: "+c.want {
+		if r := x.TakeReply(); r.Cause != failures.AuthorizationService ||
+			r.Reason != "invalid response from the authorization service: "+c.want {
 			t.Errorf("%s: %v, %s", c.response, r.Cause, r.Reason)
 		}
 	}
@@ -129,9 +163,17 @@ func TestDecisionIsRecorded(t *testing.T) {
 		{``, `{}`, telemetry.WantReasons, "authz allowed: " + by + "allowed by the authorization service", ""},
 		{``, no, 0, "authz denied: " + by + "denied by the authorization service with status 403", ""},
 		{``, broken, 0, "authz denied: " + by + "the authorization service failed: it returned an error response", ""},
-		{`,"failure_mode_allow":true`, broken, telemetry.WantReasons, "authz allowed: " + by + "the authorization service failed, and failure_mode_allow is set: it returned an error response", ""},
+		{
+			`,"failure_mode_allow":true`, broken, telemetry.WantReasons,
+			"authz allowed: " + by +
+				"the authorization service failed, and failure_mode_allow is set: it returned an error response", "",
+		},
 		{marked, `{}`, 0, "shop/ask allowed: ", mark},
-		{marked, no, 0, "shop/ask denied: CUSTOM policy shop/ask rules[0] matches: denied by the authorization service with status 403", mark},
+		{
+			marked, no, 0,
+			"shop/ask denied: CUSTOM policy shop/ask rules[0] matches: denied by the authorization service " +
+				"with status 403", mark,
+		},
 		{marked + `,"shadow_mode":true`, no, 0, "", ""},
 	} {
 		w.setResponse(c.response)
@@ -168,7 +210,10 @@ func TestPolicyTiming(t *testing.T) {
 // Metadata says how long the service took only if the request may pass, and the service has sent some.
 func TestDurationMetadata(t *testing.T) {
 	w := newTestEnv(t)
-	for response, want := range map[string]bool{`{"dynamic_metadata":{"a":"b"}}`: true, `{"dynamic_metadata":{"a":"b"},"status":{"code":7}}`: false, `{}`: false} {
+	for response, want := range map[string]bool{
+		`{"dynamic_metadata":{"a":"b"}}`:                     true,
+		`{"dynamic_metadata":{"a":"b"},"status":{"code":7}}`: false, `{}`: false,
+	} {
 		w.setResponse(response)
 		x := New("GET", "/")
 		w.grpcFilter("grpc", "").Request(x)
@@ -183,8 +228,14 @@ func TestPerClusterCounters(t *testing.T) {
 	for _, c := range []struct{ cluster, config, response, want string }{
 		{"", ``, `{}`, "http.ext_authz.ok"},
 		{"pod", `,"stat_prefix":"opa"`, `{}`, "cluster.pod.ext_authz.opa.ok http.ext_authz.opa.ok"},
-		{"pod", `,"shadow_mode":true`, `{"status":{"code":7}}`, "cluster.pod.ext_authz.denied http.ext_authz.denied http.ext_authz.shadow_denied"},
-		{"pod", `,"shadow_mode":true`, `{"status":{"code":7},"error_response":{}}`, "cluster.pod.ext_authz.error http.ext_authz.error http.ext_authz.shadow_error"},
+		{
+			"pod", `,"shadow_mode":true`, `{"status":{"code":7}}`,
+			"cluster.pod.ext_authz.denied http.ext_authz.denied http.ext_authz.shadow_denied",
+		},
+		{
+			"pod", `,"shadow_mode":true`, `{"status":{"code":7},"error_response":{}}`,
+			"cluster.pod.ext_authz.error http.ext_authz.error http.ext_authz.shadow_error",
+		},
 	} {
 		w := newTestEnv(t)
 		w.setResponse(c.response)
@@ -241,7 +292,8 @@ func TestRequestBodyLimit(t *testing.T) {
 			checks := w.requests()
 			h := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp()
 			got = fmt.Sprint(h.GetBody(), " ", h.GetSize(), " ", h.GetHeaders()[partialBodyHeader])
-		} else if r := x.TakeReply(); r.Status != http.StatusRequestEntityTooLarge || r.Cause != failures.AuthorizationLimit || r.Reason != "3" {
+		} else if r := x.TakeReply(); r.Status != http.StatusRequestEntityTooLarge ||
+			r.Cause != failures.AuthorizationLimit || r.Reason != "3" {
 			t.Errorf("%+v: %+v", c, r)
 		}
 		if got != c.want {

@@ -95,11 +95,13 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
 	f := &httpFilter{
-		body:            newBodySettings(c.GetWithRequestBody()),
-		enabledFraction: callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests), denyAtDisable: c.GetDenyAtDisable().GetDefaultValue().GetValue(),
+		body:              newBodySettings(c.GetWithRequestBody()),
+		enabledFraction:   callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
+		denyAtDisable:     c.GetDenyAtDisable().GetDefaultValue().GetValue(),
 		errorStatus:       statusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
 		addFailureHeader:  c.GetFailureModeAllowHeaderAdd(),
-		validateMutations: c.GetValidateMutations(), clearRouteCache: c.GetClearRouteCache(), clearRouteHeaders: lowercaseSet(c.GetClearRouteCacheHeaders()),
+		validateMutations: c.GetValidateMutations(), clearRouteCache: c.GetClearRouteCache(),
+		clearRouteHeaders:  lowercaseSet(c.GetClearRouteCacheHeaders()),
 		ignoreMetadata:     !xdsvalue.Or(c.GetEnableDynamicMetadataIngestion(), true),
 		maxDeniedBodyBytes: int(c.GetMaxDeniedResponseBodyBytes()),
 		counters:           newCounters(o.Stats, base, c.GetStatPrefix()),
@@ -114,7 +116,8 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 	if f.mutationRules, err = callout.NewMutationRules(c.GetDecoderHeaderMutationRules()); err != nil {
 		return nil, wrapFieldError("decoder_header_mutation_rules", err)
 	}
-	if f.service, f.NoteList, err = newService(c.GetGrpcService(), c.GetHttpService(), o); err == nil && f.service == nil {
+	if f.service, f.NoteList, err = newService(c.GetGrpcService(), c.GetHttpService(), o); err == nil &&
+		f.service == nil {
 		err = errors.New("grpc_service or http_service is required")
 	}
 	return f, err
@@ -132,10 +135,14 @@ type perRoute struct {
 
 func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Deps) (any, error) {
 	s := c.GetCheckSettings()
-	r := &perRoute{disabled: c.GetDisabled(), extensions: s.GetContextExtensions(), disableBody: s.GetDisableRequestBodyBuffering()}
+	r := &perRoute{
+		disabled: c.GetDisabled(), extensions: s.GetContextExtensions(),
+		disableBody: s.GetDisableRequestBodyBuffering(),
+	}
 	if b := s.GetWithRequestBody(); b != nil {
 		if r.disableBody {
-			return nil, errors.New("check_settings: disable_request_body_buffering and with_request_body may not both be set")
+			return nil, errors.New(
+				"check_settings: disable_request_body_buffering and with_request_body may not both be set")
 		}
 		settings := newBodySettings(b)
 		r.body = &settings
@@ -154,7 +161,9 @@ type authzService interface {
 }
 
 // newService compiles the one that is set; nil: neither is.
-func newService(g *corev3.GrpcService, h *authzv3.HttpService, o *deps.Deps) (s authzService, notes []string, err error) {
+func newService(
+	g *corev3.GrpcService, h *authzv3.HttpService, o *deps.Deps,
+) (s authzService, notes []string, err error) {
 	if g != nil {
 		s, err = newGRPCService(g)
 	} else if h != nil {

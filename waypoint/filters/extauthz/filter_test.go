@@ -74,8 +74,11 @@ func newTestEnv(t *testing.T) *testEnv {
 	servicev3.RegisterAuthorizationServer(server, w.service)
 	go func() { _ = server.Serve(l) }() // ends with Stop
 	t.Cleanup(server.Stop)
-	w.deps = deps.Deps{Stats: w.stats, Clusters: newClusterManager(t, staticCluster("grpc", l.Addr(), compiled.UpstreamHTTP2), staticCluster("http1", l.Addr(), compiled.UpstreamHTTP1),
-		staticCluster("closed", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}, compiled.UpstreamHTTP2))}
+	w.deps = deps.Deps{
+		Stats: w.stats, Clusters: newClusterManager(t, staticCluster("grpc", l.Addr(), compiled.UpstreamHTTP2),
+			staticCluster("http1", l.Addr(), compiled.UpstreamHTTP1),
+			staticCluster("closed", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}, compiled.UpstreamHTTP2)),
+	}
 	return w
 }
 
@@ -99,8 +102,15 @@ func newClusterManagerWith(t *testing.T, o cluster.Options, list ...*compiled.Cl
 func staticCluster(name string, at net.Addr, p compiled.Protocol) *compiled.Cluster {
 	const many = 1 << 30
 	addr := at.String()
-	return &compiled.Cluster{Name: name, Protocol: p, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
-		Endpoints: []*compiled.Endpoint{{Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: 1, Hops: []compiled.Hop{{Dial: addr}}}}}
+	return &compiled.Cluster{Name: name, Protocol: p, CircuitBreakers: compiled.CircuitBreakers{
+		MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many,
+	},
+		Endpoints: []*compiled.Endpoint{
+			{
+				Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: 1,
+				Hops: []compiled.Hop{{Dial: addr}},
+			},
+		}}
 }
 
 // requests are what the service has been asked.
@@ -119,7 +129,8 @@ func (w *testEnv) setResponse(response string) {
 func (w *testEnv) grpcFilter(cluster, config string) filter.HTTP {
 	w.t.Helper()
 	return MustCompile(w.t, HTTP(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
-		`{"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+`"},"timeout":"60s"}`+config+`}`))
+		`{"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+
+			`"},"timeout":"60s"}`+config+`}`))
 }
 
 // Whatever keeps the service from saying yes keeps the request from passing, save where failure_mode_allow is set and the service failed.
@@ -138,24 +149,36 @@ func TestFailsClosed(t *testing.T) {
 		{"closed", ``, detailsError, 403, true},
 		{"http1", ``, detailsError, 403, true},
 		{"not there", ``, detailsError, 403, true},
-		{"grpc", `{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`, detailsInvalid, 500, false},
+		{
+			"grpc", `{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`,
+			detailsInvalid, 500, false,
+		},
 		{"grpc", `{"ok_response":{"headers":[{"header":{"key":"Host","value":"other"}}]}}`, detailsInvalid, 500, false},
-		{"grpc", `{"ok_response":{"headers":[{"header":{"key":"x-user","value":"a\r\nx-admin: 1"}}]}}`, detailsInvalid, 500, false},
+		{
+			"grpc", `{"ok_response":{"headers":[{"header":{"key":"x-user","value":"a\r\nx-admin: 1"}}]}}`,
+			detailsInvalid, 500, false,
+		},
 		{"grpc", `{"ok_response":{"headers":[{"header":{"key":"x-user:","value":"a"}}]}}`, detailsInvalid, 500, false},
-		{"grpc", `{"ok_response":{"query_parameters_to_set":[{"key":"a","value":"b HTTP/1.1\r\n"}]}}`, detailsInvalid, 500, false},
+		{
+			"grpc", `{"ok_response":{"query_parameters_to_set":[{"key":"a","value":"b HTTP/1.1\r\n"}]}}`,
+			detailsInvalid, 500, false,
+		},
 	} {
 		w.setResponse(c.response)
 		x := New("GET", "/")
 		if w.grpcFilter(c.cluster, "").Request(x) != filter.Stop {
 			t.Fatalf("%s %s: it passes", c.cluster, c.response)
 		}
-		if r := x.TakeReply(); r.Status != c.status || r.Details != c.details || r.Flag != telemetry.FlagUnauthorizedExternalService {
+		if r := x.TakeReply(); r.Status != c.status || r.Details != c.details ||
+			r.Flag != telemetry.FlagUnauthorizedExternalService {
 			t.Errorf("%s %s: %+v", c.cluster, c.response, r)
 		}
-		if a := &x.Record.Authz; a.Verdict == nil || a.Allowed || a.Action != "CUSTOM" || !strings.Contains(a.Reason(), "service") {
+		if a := &x.Record.Authz; a.Verdict == nil || a.Allowed || a.Action != "CUSTOM" ||
+			!strings.Contains(a.Reason(), "service") {
 			t.Errorf("%s %s: the record says %+v", c.cluster, c.response, a)
 		}
-		if got := w.grpcFilter(c.cluster, `,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue; got != c.passesOpen {
+		if got := w.grpcFilter(c.cluster,
+			`,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue; got != c.passesOpen {
 			t.Errorf("%s %s: with failure_mode_allow it passes: %v", c.cluster, c.response, got)
 		}
 	}
@@ -169,9 +192,14 @@ func TestShadowMode(t *testing.T) {
 	w.deps.Denials = rbac.NewDenialLogger(events)
 	w.deps.Decisions = metrics.NewDecisions(time.Now)
 	for _, c := range []struct{ cluster, response, state string }{
-		{"grpc", `{"ok_response":{"headers":[{"header":{"key":"x-user","value":"joe"}}]}}`, `{"check_result":"OK","status_code":200}`},
-		{"grpc", `{"status":{"code":7},"denied_response":{"status":{"code":401},"headers":[{"header":{"key":"x-why","value":"a"}}]}}`,
-			`{"check_result":"DENIED","status_code":401,"response_headers":[{"key":"x-why","value":"a"}]}`},
+		{
+			"grpc", `{"ok_response":{"headers":[{"header":{"key":"x-user","value":"joe"}}]}}`,
+			`{"check_result":"OK","status_code":200}`,
+		},
+		{
+			"grpc", `{"status":{"code":7},"denied_response":{"status":{"code":401},"headers":[{"header":{"key":"x-why","value":"a"}}]}}`,
+			`{"check_result":"DENIED","status_code":401,"response_headers":[{"key":"x-why","value":"a"}]}`,
+		},
 		{"closed", ``, `{"check_result":"ERROR","status_code":403}`},
 	} {
 		w.setResponse(c.response)
@@ -191,11 +219,13 @@ func TestShadowMode(t *testing.T) {
 	}
 	w.setResponse(`{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`)
 	x := New("GET", "/")
-	if w.grpcFilter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop || x.TakeReply().Details != detailsInvalid || x.Record.Authz.Verdict == nil {
+	if w.grpcFilter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop ||
+		x.TakeReply().Details != detailsInvalid || x.Record.Authz.Verdict == nil {
 		t.Errorf("an answer that cannot be obeyed: %+v", x.Record.Authz)
 	}
 
-	f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp","transport_api_version":"V3","shadow_mode":true,"grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}}`))
+	f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
+		`{"stat_prefix":"tcp","transport_api_version":"V3","shadow_mode":true,"grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}}`))
 	w.setResponse(`{"status":{"code":7}}`)
 	c := New("GET", "/").Conn
 	f.Connect(c)
@@ -208,11 +238,14 @@ func TestShadowMode(t *testing.T) {
 	if err := events.Run(ended); err != nil {
 		t.Fatal(err)
 	}
-	if got := log.String(); strings.Count(got, `msg="request would be denied by a dry-run policy"`) != 2 || strings.Count(got, `msg="connection would be denied by a dry-run policy"`) != 1 {
+	if got := log.String(); strings.Count(got, `msg="request would be denied by a dry-run policy"`) != 2 ||
+		strings.Count(got, `msg="connection would be denied by a dry-run policy"`) != 1 {
 		t.Error(got)
 	}
 	var counted strings.Builder
-	if err := w.deps.Decisions.WritePrometheus(&counted); err != nil || strings.Count(counted.String(), "enforced") != 1 || !strings.Contains(counted.String(), `result="denied",enforcement="dry_run"`) {
+	if err := w.deps.Decisions.WritePrometheus(&counted); err != nil ||
+		strings.Count(counted.String(), "enforced") != 1 ||
+		!strings.Contains(counted.String(), `result="denied",enforcement="dry_run"`) {
 		t.Error(err, counted.String())
 	}
 }
@@ -228,7 +261,10 @@ func TestHTTPDenialWithIncompleteBody(t *testing.T) {
 	}))
 	defer server.Close()
 	stats := metrics.NewStats()
-	f := MustCompile(t, HTTP(deps.Deps{Stats: stats, Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1))}), "authz", ParseJSON(t, &authzv3.ExtAuthz{},
+	f := MustCompile(t, HTTP(deps.Deps{
+		Stats:    stats,
+		Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1)),
+	}), "authz", ParseJSON(t, &authzv3.ExtAuthz{},
 		`{"http_service":{"server_uri":{"uri":"http://a","cluster":"http","timeout":"60s"}},"failure_mode_allow":true}`))
 	for _, path := range []string{"/long", "/cut"} {
 		x := New("GET", path)
@@ -243,7 +279,8 @@ func TestHTTPDenialWithIncompleteBody(t *testing.T) {
 // What frames a message is the proxy's own affair, and nobody may take these headers away either.
 func TestFramingHeaderMutationsAreIgnored(t *testing.T) {
 	w := newTestEnv(t)
-	w.setResponse(`{"ok_response":{"headers":[{"header":{"key":"Content-Length","value":"0"}},{"header":{"key":"transfer-encoding","value":"chunked"}},{"header":{"key":"x-user","value":"joe"}}],
+	w.setResponse(
+		`{"ok_response":{"headers":[{"header":{"key":"Content-Length","value":"0"}},{"header":{"key":"transfer-encoding","value":"chunked"}},{"header":{"key":"x-user","value":"joe"}}],
 		"headers_to_remove":["content-length","x-forged"]}}`)
 	x := New("POST", "/", "content-length: 5", "x-user: forged", "x-forged: 1")
 	if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
@@ -269,7 +306,8 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	}
 	x = New("POST", "/")
 	CallbacksOf(x).Body = make([]byte, 100)
-	if f.Request(x) != filter.Stop || x.TakeReply().Status != http.StatusRequestEntityTooLarge || len(w.requests()) > 0 {
+	if f.Request(x) != filter.Stop || x.TakeReply().Status != http.StatusRequestEntityTooLarge ||
+		len(w.requests()) > 0 {
 		t.Error("a body that is too long")
 	}
 	hang := make(chan struct{})
@@ -286,7 +324,8 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 // A connection is asked about once for each policy; what the service says holds as long as the connection.
 func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	w := newTestEnv(t)
-	f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"},
+	f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
+		`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"},
 		"filter_enabled_metadata":{"filter":"envoy.filters.network.rbac","path":[{"key":"policy"}],"value":{"string_match":{"prefix":"istio-ext-authz"}}}}`))
 	c := New("GET", "/").Conn
 	if f.Connect(c) != nil || len(c.PendingChecks) != 0 {
@@ -299,7 +338,8 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	q := c.PendingChecks[0]
 	w.setResponse(`{"status":{"code":7}}`)
 	d := q.Run(t.Context())
-	if d == nil || d.CodeDetails != detailsDenied || d.Flag != telemetry.FlagUnauthorizedExternalService || d.Authz.Policy != "shop/ask" || d.Authz.Rule != "2" {
+	if d == nil || d.CodeDetails != detailsDenied || d.Flag != telemetry.FlagUnauthorizedExternalService ||
+		d.Authz.Policy != "shop/ask" || d.Authz.Rule != "2" {
 		t.Errorf("%+v", d)
 	}
 	w.setResponse(`bad`)

@@ -52,15 +52,18 @@ func parseCheckResponse(r *servicev3.CheckResponse) *checkResult {
 		a.requestHeaders = parseRequestHeaders(ok.GetHeaders())
 		a.responseHeaders, known = parseResponseHeaders(ok.GetResponseHeadersToAdd())
 		a.hasUnknownAction = !known
-		a.removeHeaders, a.setQuery, a.removeQuery = ok.GetHeadersToRemove(), ok.GetQueryParametersToSet(), ok.GetQueryParametersToRemove()
+		a.removeHeaders, a.setQuery, a.removeQuery = ok.GetHeadersToRemove(), ok.GetQueryParametersToSet(),
+			ok.GetQueryParametersToRemove()
 	case r.GetErrorResponse() != nil:
 		e := r.GetErrorResponse()
 		a.outcome, a.errorReason = outcomeError, "it returned an error response"
-		a.status, a.body, a.replyMutations = int(e.GetStatus().GetCode()), e.GetBody(), parseReplyHeaders(e.GetHeaders())
+		a.status, a.body, a.replyMutations = int(e.GetStatus().GetCode()), e.GetBody(),
+			parseReplyHeaders(e.GetHeaders())
 	default:
 		d := r.GetDeniedResponse()
 		a.outcome = outcomeDenied
-		a.status, a.body, a.replyMutations = int(d.GetStatus().GetCode()), d.GetBody(), parseReplyHeaders(d.GetHeaders())
+		a.status, a.body, a.replyMutations = int(d.GetStatus().GetCode()), d.GetBody(),
+			parseReplyHeaders(d.GetHeaders())
 	}
 	return a
 }
@@ -105,5 +108,7 @@ func parseResponseHeaders(list []*corev3.HeaderValueOption) (out []headerMutatio
 }
 
 func newMutation(o *corev3.HeaderValueOption, action corev3.HeaderValueOption_HeaderAppendAction) headerMutation {
-	return headerMutation{name: strings.ToLower(o.GetHeader().GetKey()), value: callout.HeaderValue(o.GetHeader()), action: action}
+	return headerMutation{
+		name: strings.ToLower(o.GetHeader().GetKey()), value: callout.HeaderValue(o.GetHeader()), action: action,
+	}
 }

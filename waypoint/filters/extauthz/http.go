@@ -42,7 +42,10 @@ func newHTTPService(c *authzv3.HttpService, o route.Options) (_ authzService, no
 	if uri.GetCluster() == "" {
 		return nil, nil, errors.New("http_service.server_uri.cluster is empty")
 	}
-	s := &httpService{cluster: uri.GetCluster(), timeout: xdsvalue.Duration(uri.GetTimeout(), defaultTimeout), pathPrefix: c.GetPathPrefix(), pathOverride: c.GetPathOverride()}
+	s := &httpService{
+		cluster: uri.GetCluster(), timeout: xdsvalue.Duration(uri.GetTimeout(), defaultTimeout),
+		pathPrefix: c.GetPathPrefix(), pathOverride: c.GetPathOverride(),
+	}
 	for _, p := range []string{s.pathPrefix, s.pathOverride} {
 		if p != "" && (p[0] != '/' || !isQuerySafe(strings.ReplaceAll(p, "&", ""))) {
 			return nil, nil, fmt.Errorf("http_service: path %q must start with / and be URL-encoded", p)
@@ -53,7 +56,9 @@ func newHTTPService(c *authzv3.HttpService, o route.Options) (_ authzService, no
 	}
 	var add []*corev3.HeaderValueOption
 	for _, h := range c.GetAuthorizationRequest().GetHeadersToAdd() {
-		add = append(add, &corev3.HeaderValueOption{Header: h, AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD})
+		add = append(add, &corev3.HeaderValueOption{
+			Header: h, AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD,
+		})
 	}
 	if s.headersToAdd, notes, err = route.CompileHeaders("headers", add, o); err != nil {
 		return nil, nil, wrapFieldError("http_service.authorization_request", err)
@@ -108,12 +113,15 @@ func isDenialStatus(status int) bool {
 
 // request makes the service's request: method, path, host and authorization of the client's, and the headers that are allowed.
 func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *checkInput) *message.Head {
-	h := &message.Head{Method: x.Request.Method, Scheme: "http", Authority: x.Request.Authority, Path: s.pathPrefix + x.Request.Path}
+	h := &message.Head{
+		Method: x.Request.Method, Scheme: "http", Authority: x.Request.Authority, Path: s.pathPrefix + x.Request.Path,
+	}
 	if s.pathOverride != "" {
 		h.Path = s.pathOverride
 	}
 	callout.NewHeaderView(x.Request).Lines(func(name, value string) {
-		if name[0] == ':' || callout.IsFramingHeader(name) || !f.attributes.shouldSendHeader(name, name == "authorization") {
+		if name[0] == ':' || callout.IsFramingHeader(name) ||
+			!f.attributes.shouldSendHeader(name, name == "authorization") {
 			return
 		}
 		if f.attributes.rawHeaders {

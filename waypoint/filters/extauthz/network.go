@@ -66,15 +66,23 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	}
 	q := &servicev3.CheckRequest{Attributes: f.attributeContext(c, c.State.Get, &c.Metadata)}
 	q.Attributes.Destination.Service = callout.SanitizeUTF8(c.RequestedServerName)
-	logConn := &filter.Conn{Local: c.Local, Remote: c.Remote, RequestedServerName: c.RequestedServerName, State: c.State.Clone()} // for the log
-	c.PendingChecks = append(c.PendingChecks, filter.DeferredCheck{Key: key, Run: func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) }})
+	logConn := &filter.Conn{
+		Local: c.Local, Remote: c.Remote, RequestedServerName: c.RequestedServerName, State: c.State.Clone(),
+	} // for the log
+	c.PendingChecks = append(c.PendingChecks, filter.DeferredCheck{
+		Key: key, Run: func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) },
+	})
 	return nil
 }
 
-func (f *networkFilter) authorize(ctx context.Context, q *servicev3.CheckRequest, logConn *filter.Conn, policy string) *filter.Denial {
+func (f *networkFilter) authorize(
+	ctx context.Context, q *servicev3.CheckRequest, logConn *filter.Conn, policy string,
+) *filter.Denial {
 	f.incCounter("total")
 	a := &servicev3.CheckResponse{}
-	err := callout.CallWithTimeout(ctx, f.service.timeout, func(ctx context.Context) error { return f.service.Call(ctx, f.Clusters, checkMethod, q, a, nil) })
+	err := callout.CallWithTimeout(ctx, f.service.timeout, func(ctx context.Context) error {
+		return f.service.Call(ctx, f.Clusters, checkMethod, q, a, nil)
+	})
 	if errors.Is(err, context.Canceled) {
 		return &filter.Denial{} // the client has gone
 	}
@@ -108,5 +116,8 @@ func (f *networkFilter) authorize(ctx context.Context, q *servicev3.CheckRequest
 		return nil
 	}
 	f.incCounter("cx_closed")
-	return &filter.Denial{CodeDetails: details, Flag: telemetry.FlagUnauthorizedExternalService, Authz: logConn.Authz, Cause: cause, Reason: errText}
+	return &filter.Denial{
+		CodeDetails: details, Flag: telemetry.FlagUnauthorizedExternalService, Authz: logConn.Authz, Cause: cause,
+		Reason: errText,
+	}
 }

@@ -64,7 +64,10 @@ type attributeConfig struct {
 }
 
 func newAttributeConfig(c *authzv3.ExtAuthz) (a attributeConfig, err error) {
-	a = attributeConfig{rawHeaders: c.GetEncodeRawHeaders(), routeNamespaces: c.GetRouteMetadataContextNamespaces(), typedRouteNamespaces: c.GetRouteTypedMetadataContextNamespaces()}
+	a = attributeConfig{
+		rawHeaders: c.GetEncodeRawHeaders(), routeNamespaces: c.GetRouteMetadataContextNamespaces(),
+		typedRouteNamespaces: c.GetRouteTypedMetadataContextNamespaces(),
+	}
 	list, older := c.GetAllowedHeaders(), c.GetHttpService().GetAuthorizationRequest().GetAllowedHeaders()
 	if list != nil && older != nil {
 		return a, errors.New("allowed_headers: must be set in only one place")
@@ -91,8 +94,10 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servi
 		out.Source.Service = callout.SanitizeUTF8(s)
 	}
 	http := &servicev3.AttributeContext_HttpRequest{
-		Id: callout.SanitizeUTF8(r.RequestID), Method: callout.SanitizeUTF8(h.Method), Path: callout.SanitizeUTF8(h.Path), Host: callout.SanitizeUTF8(h.Authority), Scheme: callout.SanitizeUTF8(h.Scheme),
-		Size: int64(r.BytesReceived), Protocol: string(r.Protocol), //nolint:gosec // nobody sends so much
+		Id: callout.SanitizeUTF8(r.RequestID), Method: callout.SanitizeUTF8(h.Method),
+		Path: callout.SanitizeUTF8(h.Path), Host: callout.SanitizeUTF8(h.Authority),
+		Scheme: callout.SanitizeUTF8(h.Scheme),
+		Size:   int64(r.BytesReceived), Protocol: string(r.Protocol), //nolint:gosec // nobody sends so much
 	}
 	if n, ok := header.ParseContentLength(h.Fields.Value(header.ContentLength)); q.partial && ok {
 		http.Size = n
@@ -103,8 +108,11 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servi
 	} else {
 		http.Body = callout.SanitizeUTF8(string(q.body))
 	}
-	out.ContextExtensions, out.Request = q.extensions, &servicev3.AttributeContext_Request{Time: timestamppb.New(r.Start), Http: http}
-	out.RouteMetadataContext = callout.SelectMetadata(a.routeNamespaces, func(name string) *structpb.Struct { return q.routeMetadata.GetFilterMetadata()[name] })
+	out.ContextExtensions, out.Request = q.extensions,
+		&servicev3.AttributeContext_Request{Time: timestamppb.New(r.Start), Http: http}
+	out.RouteMetadataContext = callout.SelectMetadata(a.routeNamespaces, func(name string) *structpb.Struct {
+		return q.routeMetadata.GetFilterMetadata()[name]
+	})
 	for _, name := range a.typedRouteNamespaces {
 		if s := q.routeMetadata.GetTypedFilterMetadata()[name]; s != nil {
 			if out.RouteMetadataContext.TypedFilterMetadata == nil {
@@ -120,7 +128,8 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servi
 func (a *attributeConfig) addHeaders(http *servicev3.AttributeContext_HttpRequest, h *message.Head, q *checkInput) {
 	add := func(name, value string) {
 		if a.rawHeaders {
-			http.HeaderMap.Headers = append(http.HeaderMap.Headers, &corev3.HeaderValue{Key: name, RawValue: []byte(value)})
+			http.HeaderMap.Headers = append(http.HeaderMap.Headers,
+				&corev3.HeaderValue{Key: name, RawValue: []byte(value)})
 			return
 		}
 		value = callout.SanitizeUTF8(value)

@@ -28,7 +28,10 @@ func TestCheckRequestAttributes(t *testing.T) {
 		x := New("GET", "/\xff", "x-envoy-downstream-service-cluster: web\xc0", "x-a: 1", "x-a: \xe2\x82\xac\xff")
 		x.Conn.RequestedServerName = "shop.example"
 		x.Metadata.SetString("mine", "key", "of the request")
-		CallbacksOf(x).MatchedRoute = &route.Route{Metadata: ParseJSON(t, &corev3.Metadata{}, `{"filter_metadata":{"mine":{"key":"of the route"}},"typed_filter_metadata":{"mine":{"@type":"type.googleapis.com/google.protobuf.StringValue","value":"typed"}}}`)}
+		CallbacksOf(x).MatchedRoute = &route.Route{
+			Metadata: ParseJSON(t, &corev3.Metadata{},
+				`{"filter_metadata":{"mine":{"key":"of the route"}},"typed_filter_metadata":{"mine":{"@type":"type.googleapis.com/google.protobuf.StringValue","value":"typed"}}}`),
+		}
 		x.Record.Wanted = telemetry.WantPolicyTime
 		x.Record.Start = time.Now().Add(-time.Second)
 		if w.grpcFilter("grpc", config).Request(x) != filter.Continue {
@@ -45,11 +48,16 @@ func TestCheckRequestAttributes(t *testing.T) {
 		}
 		var got []string
 		for name, is := range map[string]bool{
-			"SNI":              a.GetTlsSession().GetSni() == "shop.example",
-			"metadata":         a.GetMetadataContext().GetFilterMetadata()["mine"].GetFields()["key"].GetStringValue() == "of the request",
-			"route":            a.GetRouteMetadataContext().GetFilterMetadata()["mine"].GetFields()["key"].GetStringValue() == "of the route",
-			"typed":            strings.HasSuffix(a.GetRouteMetadataContext().GetTypedFilterMetadata()["mine"].GetTypeUrl(), "StringValue"),
-			"more than wanted": len(a.GetMetadataContext().GetFilterMetadata())+len(a.GetRouteMetadataContext().GetFilterMetadata())+len(a.GetRouteMetadataContext().GetTypedFilterMetadata()) > 3,
+			"SNI": a.GetTlsSession().GetSni() == "shop.example",
+			"metadata": a.GetMetadataContext().
+				GetFilterMetadata()["mine"].GetFields()["key"].GetStringValue() == "of the request",
+			"route": a.GetRouteMetadataContext().
+				GetFilterMetadata()["mine"].GetFields()["key"].GetStringValue() == "of the route",
+			"typed": strings.HasSuffix(
+				a.GetRouteMetadataContext().GetTypedFilterMetadata()["mine"].GetTypeUrl(), "StringValue"),
+			"more than wanted": len(a.GetMetadataContext().GetFilterMetadata())+
+				len(a.GetRouteMetadataContext().GetFilterMetadata())+
+				len(a.GetRouteMetadataContext().GetTypedFilterMetadata()) > 3,
 		} {
 			if is {
 				got = append(got, name)
@@ -60,7 +68,8 @@ func TestCheckRequestAttributes(t *testing.T) {
 	if got := sentAttributes(""); got != "" {
 		t.Errorf("by default: %s", got)
 	}
-	if got := sentAttributes(`,"include_tls_session":true,"metadata_context_namespaces":["mine","none"],"route_metadata_context_namespaces":["mine","none"],"route_typed_metadata_context_namespaces":["mine","none"]`); got != "SNI metadata route typed" {
+	if got := sentAttributes(
+		`,"include_tls_session":true,"metadata_context_namespaces":["mine","none"],"route_metadata_context_namespaces":["mine","none"],"route_typed_metadata_context_namespaces":["mine","none"]`); got != "SNI metadata route typed" {
 		t.Errorf("all: %s", got)
 	}
 }
@@ -69,8 +78,11 @@ func TestCheckRequestAttributes(t *testing.T) {
 func TestConnectionCheckAttributes(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
-	for config, want := range map[string]bool{"": false, `,"include_tls_session":true,"metadata_context_namespaces":["mine","none"]`: true} {
-		f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}`+config+`}`))
+	for config, want := range map[string]bool{
+		"": false, `,"include_tls_session":true,"metadata_context_namespaces":["mine","none"]`: true,
+	} {
+		f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
+			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}`+config+`}`))
 		if !f.(filter.ServerNameReader).ReadsServerName() {
 			t.Error("the service would not be told the name")
 		}
@@ -82,8 +94,11 @@ func TestConnectionCheckAttributes(t *testing.T) {
 		}
 		checks := w.requests()
 		a := checks[len(checks)-1].GetAttributes()
-		if a.GetDestination().GetService() != "shop.example" || a.GetSource().GetAddress() != nil || a.GetDestination().GetAddress().GetSocketAddress().GetPortValue() != 80 ||
-			(a.GetTlsSession().GetSni() == "shop.example") != want || (a.GetMetadataContext().GetFilterMetadata()["mine"] != nil) != want || len(a.GetMetadataContext().GetFilterMetadata()) > 1 {
+		if a.GetDestination().GetService() != "shop.example" || a.GetSource().GetAddress() != nil ||
+			a.GetDestination().GetAddress().GetSocketAddress().GetPortValue() != 80 ||
+			(a.GetTlsSession().GetSni() == "shop.example") != want ||
+			(a.GetMetadataContext().GetFilterMetadata()["mine"] != nil) != want ||
+			len(a.GetMetadataContext().GetFilterMetadata()) > 1 {
 			t.Errorf("%s: %+v", config, a)
 		}
 	}
@@ -107,14 +122,19 @@ func TestConnectionOutcomesAndCounters(t *testing.T) {
 	} {
 		w := newTestEnv(t)
 		w.setResponse(c.response)
-		f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+c.cluster+`"},"timeout":"60s"}`+c.config+`}`))
+		f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
+			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+
+				c.cluster+
+				`"},"timeout":"60s"}`+c.config+`}`))
 		conn := New("GET", "/").Conn
 		f.Connect(conn)
 		if passes := conn.PendingChecks[0].Run(t.Context()) == nil; passes != c.passes {
 			t.Errorf("%s%s %s: passes %t", c.cluster, c.config, c.response, passes)
 		}
 		var got []string
-		for _, name := range []string{"cx_closed", "denied", "disabled", "error", "failure_mode_allowed", "ok", "total"} {
+		for _, name := range []string{
+			"cx_closed", "denied", "disabled", "error", "failure_mode_allowed", "ok", "total",
+		} {
 			if n, _ := w.stats.Lookup("ext_authz.tcp." + name); n == 1 {
 				got = append(got, name)
 			}
@@ -135,10 +155,19 @@ func TestMutationRules(t *testing.T) {
 		{`{}`, `"headers_to_remove":["x-a"]`, ""},
 		{`{"disallow_all":true}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "1"},
 		{`{"disallow_all":true}`, `"headers_to_remove":["x-a"]`, "1"},
-		{`{"disallow_all":true,"disallow_is_error":true}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "refused"},
+		{
+			`{"disallow_all":true,"disallow_is_error":true}`,
+			`"headers":[{"header":{"key":"x-a","value":"2"}}]`, "refused",
+		},
 		{`{"disallow_all":true,"disallow_is_error":true}`, `"headers_to_remove":["x-a"]`, "refused"},
-		{`{"disallow_all":true,"allow_expression":{"regex":"x-."}}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "2"},
-		{`{"disallow_all":true,"allow_expression":{"regex":"x"}}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "1"},
+		{
+			`{"disallow_all":true,"allow_expression":{"regex":"x-."}}`,
+			`"headers":[{"header":{"key":"x-a","value":"2"}}]`, "2",
+		},
+		{
+			`{"disallow_all":true,"allow_expression":{"regex":"x"}}`,
+			`"headers":[{"header":{"key":"x-a","value":"2"}}]`, "1",
+		},
 		{`{"disallow_expression":{"regex":"x-."}}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "1"},
 	} {
 		w := newTestEnv(t)
@@ -157,7 +186,8 @@ func TestMutationRules(t *testing.T) {
 // The route is chosen anew where the service changes a header that counts for it.
 func TestClearRouteCacheAfterMutation(t *testing.T) {
 	for config, want := range map[string]int{
-		``: 0, `,"clear_route_cache":true`: 1, `,"clear_route_cache":true,"clear_route_cache_headers":["X-A"]`: 1, `,"clear_route_cache":true,"clear_route_cache_headers":["x-b"]`: 0,
+		``: 0, `,"clear_route_cache":true`: 1, `,"clear_route_cache":true,"clear_route_cache_headers":["X-A"]`: 1,
+		`,"clear_route_cache":true,"clear_route_cache_headers":["x-b"]`: 0,
 	} {
 		w := newTestEnv(t)
 		w.setResponse(`{"ok_response":{"headers":[{"header":{"key":"x-a","value":"2"}}]}}`)
@@ -178,7 +208,9 @@ func TestInvalidNetworkAndRouteConfigIsRejected(t *testing.T) {
 		`"bootstrap_metadata_labels_key":"labels"`: "bootstrap_metadata_labels_key: ",
 		`"filter_enabled_metadata":{"filter":"f","path":[{"key":"k"}],"value":{"string_match":{"safe_regex":{"regex":"("}}}}`: "filter_enabled_metadata.",
 	} {
-		if _, err := Network(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}},`+config+`}`)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Network(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{},
+			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}},`+
+				config+`}`)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v; want %q", config, err, want)
 		}
 	}

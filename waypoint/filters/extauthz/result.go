@@ -58,8 +58,10 @@ func (m *headerMutation) apply(h *header.Fields) {
 				return
 			}
 		}
-	case m.action == corev3.HeaderValueOption_ADD_IF_ABSENT && exists, m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS && !exists:
-	case m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS, m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD:
+	case m.action == corev3.HeaderValueOption_ADD_IF_ABSENT && exists,
+		m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS && !exists:
+	case m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS,
+		m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD:
 		h.SetName(m.name, m.value)
 	default:
 		h.Append(m.name, m.value)
@@ -71,7 +73,9 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 	if err := f.validateHeaders("response header", a.responseHeaders); err != nil {
 		return err
 	}
-	a.responseHeaders = slices.DeleteFunc(a.responseHeaders, func(m headerMutation) bool { return !callout.CanSendHeader(m.name, m.value) })
+	a.responseHeaders = slices.DeleteFunc(a.responseHeaders, func(m headerMutation) bool {
+		return !callout.CanSendHeader(m.name, m.value)
+	})
 	changed := false
 	touch := func(name string) {
 		if f.clearRouteHeaders == nil || f.clearRouteHeaders[name] {

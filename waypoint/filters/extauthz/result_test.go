@@ -24,7 +24,10 @@ func filterWithHTTPService(t *testing.T, service http.HandlerFunc, config string
 	t.Helper()
 	server := httptest.NewServer(service)
 	t.Cleanup(server.Close)
-	return MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1))}), "authz", ParseJSON(t, &authzv3.ExtAuthz{},
+	return MustCompile(t, HTTP(deps.Deps{
+		Stats:    metrics.NewStats(),
+		Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1)),
+	}), "authz", ParseJSON(t, &authzv3.ExtAuthz{},
 		`{"http_service":{"server_uri":{"uri":"http://a","cluster":"http","timeout":"60s"},"authorization_response":{"allowed_client_headers_on_success":{"patterns":[{"exact":"set-cookie"}]}}}`+config+`}`))
 }
 
@@ -52,7 +55,8 @@ func TestHTTPServiceStatusCodes(t *testing.T) {
 		if r := x.TakeReply(); passed != (want.details == "") || r.Details != want.details || r.Status != want.client {
 			t.Errorf("%d: passed %v, %+v", status, passed, r)
 		}
-		if got := filterWithHTTPService(t, service, `,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue; got != want.passesOpen {
+		if got := filterWithHTTPService(t, service,
+			`,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue; got != want.passesOpen {
 			t.Errorf("%d, failure_mode_allow: passed %v", status, got)
 		}
 	}
@@ -64,13 +68,16 @@ func TestHeadersToRemove(t *testing.T) {
 	w.setResponse(`{"ok_response":{"headers_to_remove":["X-Admin","x-role"]}}`)
 	for name, f := range map[string]filter.HTTP{
 		"gRPC": w.grpcFilter("grpc", ""),
-		"HTTP": filterWithHTTPService(t, func(w http.ResponseWriter, _ *http.Request) { w.Header().Set(headersToRemoveHeader, "X-Admin, x-role") }, ""),
+		"HTTP": filterWithHTTPService(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(headersToRemoveHeader, "X-Admin, x-role")
+		}, ""),
 	} {
 		x := New("GET", "/", "x-admin: 1", "x-role: root", "x-kept: 1")
 		if f.Request(x) != filter.Continue {
 			t.Fatalf("%s: %+v", name, x.TakeReply())
 		}
-		if left := slices.Collect(maps.Keys(maps.Collect(x.Request.Fields.Lines))); !slices.Equal(left, []string{"x-kept"}) {
+		if left := slices.Collect(maps.Keys(maps.Collect(x.Request.Fields.Lines))); !slices.Equal(left,
+			[]string{"x-kept"}) {
 			t.Errorf("%s: the endpoint gets %v", name, left)
 		}
 	}
@@ -97,14 +104,16 @@ func TestClientCannotForgePartialBodyHeader(t *testing.T) {
 			}
 			return x
 		}
-		if filterWithHTTPService(t, service, c.config).Request(request()) != filter.Continue || received.Load() != c.want {
+		if filterWithHTTPService(t, service, c.config).Request(request()) != filter.Continue ||
+			received.Load() != c.want {
 			t.Errorf("%s: over HTTP the service gets %q, want %q", c.config, received.Load(), c.want)
 		}
 		if w.grpcFilter("grpc", c.config).Request(request()) != filter.Continue {
 			t.Fatalf("%s: over gRPC it does not pass", c.config)
 		}
 		checks := w.requests()
-		if got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetHeaders()[partialBodyHeader]; got != c.want {
+		if got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetHeaders()[partialBodyHeader]; got !=
+			c.want {
 			t.Errorf("%s: over gRPC the service gets %q, want %q", c.config, got, c.want)
 		}
 	}
@@ -121,7 +130,8 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 			}
 		}, ""),
 	} {
-		w.setResponse(`{"ok_response":{"response_headers_to_add":[{"header":{"key":"set-cookie","value":"session=1"}}]}}`)
+		w.setResponse(
+			`{"ok_response":{"response_headers_to_add":[{"header":{"key":"set-cookie","value":"session=1"}}]}}`)
 		x := New("GET", "/first")
 		cookie := func() string {
 			x.Response = &message.Head{Status: 200}
@@ -147,7 +157,8 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 // An append_action of a later Envoy is left out, or with validate_mutations makes the answer one that cannot be obeyed.
 func TestUnknownAppendAction(t *testing.T) {
 	w := newTestEnv(t)
-	w.setResponse(`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x-a","value":"1"},"append_action":99},{"header":{"key":"x-b","value":"1"}}]}}`)
+	w.setResponse(
+		`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x-a","value":"1"},"append_action":99},{"header":{"key":"x-b","value":"1"}}]}}`)
 	f, x := w.grpcFilter("grpc", ""), New("GET", "/")
 	if f.Request(x) != filter.Continue {
 		t.Fatalf("%+v", x.TakeReply())
@@ -160,7 +171,8 @@ func TestUnknownAppendAction(t *testing.T) {
 	if _, b := x.Response.Get("x-b"); !b {
 		t.Error("the other header is missing")
 	}
-	if x := New("GET", "/"); w.grpcFilter("grpc", `,"validate_mutations":true`).Request(x) != filter.Stop || x.TakeReply().Details != detailsInvalid {
+	if x := New("GET", "/"); w.grpcFilter("grpc", `,"validate_mutations":true`).Request(x) != filter.Stop ||
+		x.TakeReply().Details != detailsInvalid {
 		t.Error("it passes although mutations are validated")
 	}
 }
@@ -170,7 +182,8 @@ func TestRouteDisablesRequestBody(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{}}`)
 	f := w.grpcFilter("grpc", `,"with_request_body":{"max_request_bytes":9}`)
-	config, err := HTTP(w.deps).NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"check_settings":{"disable_request_body_buffering":true}}`))
+	config, err := HTTP(w.deps).NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
+		`{"check_settings":{"disable_request_body_buffering":true}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -248,13 +261,18 @@ func TestEachOutcomeIsCountedOnce(t *testing.T) {
 		{"closed", `,"failure_mode_allow":true`, ``, "error failure_mode_allowed"},
 		{"grpc", ``, `{"ok_response":{"headers":[{"header":{"key":"x:","value":"a"}}]}}`, "invalid"},
 		{"grpc", `,"filter_enabled":{"default_value":{"numerator":0}}`, ``, "disabled"},
-		{"grpc", `,"enable_dynamic_metadata_ingestion":false`, `{"ok_response":{},"dynamic_metadata":{"a":"b"}}`, "ignored_dynamic_metadata ok"},
+		{
+			"grpc", `,"enable_dynamic_metadata_ingestion":false`, `{"ok_response":{},"dynamic_metadata":{"a":"b"}}`,
+			"ignored_dynamic_metadata ok",
+		},
 	} {
 		w := newTestEnv(t)
 		w.setResponse(c.response)
 		w.grpcFilter(c.cluster, c.config).Request(New("GET", "/"))
 		var got []string
-		for _, name := range []string{"denied", "disabled", "error", "failure_mode_allowed", "ignored_dynamic_metadata", "invalid", "ok"} {
+		for _, name := range []string{
+			"denied", "disabled", "error", "failure_mode_allowed", "ignored_dynamic_metadata", "invalid", "ok",
+		} {
 			if n, _ := w.stats.Lookup("http.ext_authz." + name); n == 1 {
 				got = append(got, name)
 			} else if n != 0 {

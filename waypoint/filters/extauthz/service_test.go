@@ -30,7 +30,8 @@ import (
 func (w *testEnv) httpServiceFilter(timeout, service, config string) filter.HTTP {
 	w.t.Helper()
 	return MustCompile(w.t, HTTP(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
-		`{"http_service":{"server_uri":{"uri":"http://a","cluster":"http","timeout":"`+timeout+`"}`+service+`}`+config+`}`))
+		`{"http_service":{"server_uri":{"uri":"http://a","cluster":"http","timeout":"`+timeout+`"}`+service+
+			`}`+config+`}`))
 }
 
 // serving is a world whose service speaks HTTP.
@@ -39,14 +40,20 @@ func newHTTPTestEnv(t *testing.T, service http.HandlerFunc) *testEnv {
 	server := httptest.NewServer(service)
 	t.Cleanup(server.Close)
 	stats := metrics.NewStats()
-	return &testEnv{t: t, stats: stats, deps: deps.Deps{Stats: stats, Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1))}}
+	return &testEnv{
+		t: t, stats: stats, deps: deps.Deps{
+			Stats:    stats,
+			Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1)),
+		},
+	}
 }
 
 // askAbout has a network filter ask about a connection.
 func (w *testEnv) checkConnection(ctx context.Context, c *filter.Conn, cluster, timeout, config string) *filter.Denial {
 	w.t.Helper()
 	f := MustCompile(w.t, Network(w.deps), "authz", ParseJSON(w.t, &networkv3.ExtAuthz{},
-		`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+`"},"timeout":"`+timeout+`"}`+config+`}`))
+		`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+
+			`"},"timeout":"`+timeout+`"}`+config+`}`))
 	if d := f.Connect(c); d != nil || len(c.PendingChecks) == 0 {
 		return d
 	}
@@ -56,7 +63,9 @@ func (w *testEnv) checkConnection(ctx context.Context, c *filter.Conn, cluster, 
 // A service that gives no answer is a problem, which says whether anybody is served meanwhile.
 func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 	w := newTestEnv(t) // it has no cluster "http"
-	for config, open := range map[string]bool{``: false, `,"failure_mode_allow":true`: true, `,"shadow_mode":true`: true} {
+	for config, open := range map[string]bool{
+		``: false, `,"failure_mode_allow":true`: true, `,"shadow_mode":true`: true,
+	} {
 		for name, runCheck := range map[string]func(){
 			"gRPC":         func() { w.grpcFilter("http", config).Request(New("GET", "/")) },
 			"HTTP":         func() { w.httpServiceFilter("60s", "", config).Request(New("GET", "/")) },
@@ -64,7 +73,8 @@ func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 		} {
 			w.deps.Services = &callout.OutageTracker{}
 			runCheck()
-			if p := w.deps.Services.Problems(); len(p) != 1 || p[0].Affects != "cluster http" || (p[0].Serves == problems.ServesAll) != open {
+			if p := w.deps.Services.Problems(); len(p) != 1 || p[0].Affects != "cluster http" ||
+				(p[0].Serves == problems.ServesAll) != open {
 				t.Errorf("%s%s: %+v", name, config, p)
 			}
 		}
@@ -77,8 +87,11 @@ func TestServiceTimeoutConfig(t *testing.T) {
 	for field, want := range map[string]time.Duration{``: 200 * time.Millisecond, `,"timeout":"7s"`: 7 * time.Second} {
 		service := `"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}` + field + `}`
 		f := MustCompile(t, HTTP(o), "authz", ParseJSON(t, &authzv3.ExtAuthz{}, `{`+service+`}`))
-		network := MustCompile(t, Network(o), "authz", ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp",`+service+`}`))
-		for _, got := range []time.Duration{f.(*httpFilter).service.(*grpcService).timeout, network.(*networkFilter).service.timeout} {
+		network := MustCompile(t, Network(o), "authz",
+			ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp",`+service+`}`))
+		for _, got := range []time.Duration{
+			f.(*httpFilter).service.(*grpcService).timeout, network.(*networkFilter).service.timeout,
+		} {
 			if got != want {
 				t.Errorf("the timeout is %v, want %v", got, want)
 			}
@@ -96,12 +109,19 @@ func TestConnectionDenialReason(t *testing.T) {
 		detail, reason             string // why is a part of the error, which the detail ends with; "": there is none
 	}{
 		{"grpc", "0s", `{"status":{"code":7}}`, failures.Unknown, by + "denied by the authorization service", ""},
-		{"grpc", "60s", `{"status":{"code":7},"error_response":{}}`, failures.AuthorizationService, by + "the authorization service failed", ""},
-		{"not there", "60s", ``, failures.AuthorizationService, by + "the authorization service failed: ", `"not there"`},
+		{
+			"grpc", "60s", `{"status":{"code":7},"error_response":{}}`, failures.AuthorizationService,
+			by + "the authorization service failed", "",
+		},
+		{
+			"not there", "60s", ``, failures.AuthorizationService,
+			by + "the authorization service failed: ", `"not there"`,
+		},
 	} {
 		w.setResponse(c.response)
 		d := w.checkConnection(t.Context(), New("GET", "/").Conn, c.cluster, c.timeout, "")
-		if d == nil || d.Cause != c.cause || d.Authz.Detail != c.detail+d.Reason || !strings.Contains(d.Reason, c.reason) || (d.Reason == "") != (c.reason == "") || d.Authz.Allowed {
+		if d == nil || d.Cause != c.cause || d.Authz.Detail != c.detail+d.Reason ||
+			!strings.Contains(d.Reason, c.reason) || (d.Reason == "") != (c.reason == "") || d.Authz.Allowed {
 			t.Errorf("%+v: %+v", c, d)
 		}
 	}
@@ -115,7 +135,8 @@ func TestConnectionCheckTimesOut(t *testing.T) {
 	w.service.mu.Unlock()
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
-	if d := w.checkConnection(ctx, New("GET", "/").Conn, "grpc", "0.001s", ""); d == nil || d.CodeDetails != detailsError || ctx.Err() != nil {
+	if d := w.checkConnection(ctx, New("GET", "/").Conn, "grpc", "0.001s", ""); d == nil ||
+		d.CodeDetails != detailsError || ctx.Err() != nil {
 		t.Errorf("%+v", d)
 	}
 }
@@ -130,7 +151,9 @@ func TestCountersForUndeniedConnections(t *testing.T) {
 	}{
 		{t.Context(), ``, "ext_authz.tcp.ok ext_authz.tcp.total", "authz allowed 1"},
 		{gone, ``, "ext_authz.tcp.total", ""},
-		{t.Context(), `,"filter_enabled_metadata":{"filter":"rbac","path":[{"key":"policy"}],"value":{"present_match":true}}`, "ext_authz.tcp.disabled", ""},
+		{
+			t.Context(), `,"filter_enabled_metadata":{"filter":"rbac","path":[{"key":"policy"}],"value":{"present_match":true}}`, "ext_authz.tcp.disabled", "",
+		},
 	} {
 		w := newTestEnv(t)
 		w.setResponse(`{}`)
@@ -155,13 +178,15 @@ func TestPrincipalsFromTLS(t *testing.T) {
 		x := New("GET", "/")
 		x.Conn.PeerURISAN, x.Conn.LocalURISAN = "spiffe://client", "spiffe://server"
 		x.Conn.Handshake = &telemetry.TLS{State: &tls.ConnectionState{PeerCertificates: []*x509.Certificate{cert}}}
-		if w.grpcFilter("grpc", config).Request(x) != filter.Continue || w.checkConnection(t.Context(), x.Conn, "grpc", "60s", config) != nil {
+		if w.grpcFilter("grpc", config).Request(x) != filter.Continue ||
+			w.checkConnection(t.Context(), x.Conn, "grpc", "60s", config) != nil {
 			t.Fatal("refused")
 		}
 		checks := w.requests()
 		for _, q := range checks[len(checks)-2:] {
 			from, to := q.GetAttributes().GetSource(), q.GetAttributes().GetDestination()
-			if from.GetPrincipal() != "spiffe://client" || to.GetPrincipal() != "spiffe://server" || from.GetCertificate() != want {
+			if from.GetPrincipal() != "spiffe://client" || to.GetPrincipal() != "spiffe://server" ||
+				from.GetCertificate() != want {
 				t.Errorf("%s: from %v to %v", config, from, to)
 			}
 		}
@@ -182,12 +207,16 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 		if te := r.Header.Get("te"); te != "" {
 			t.Errorf("the service gets te: %s, which is about the client's connection", te)
 		}
-		checks <- fmt.Sprintf("%s %q %q %q", r.RequestURI, r.Header.Values("x-a"), r.Header.Values("traceparent"), r.Header.Values("x-envoy-expected-rq-timeout-ms"))
+		checks <- fmt.Sprintf("%s %q %q %q", r.RequestURI, r.Header.Values("x-a"), r.Header.Values("traceparent"),
+			r.Header.Values("x-envoy-expected-rq-timeout-ms"))
 	})
 	const all = `,"allowed_headers":{"patterns":[{"safe_regex":{"regex":".*"}}]}`
 	for _, c := range []struct{ timeout, service, config, want string }{
 		{"60s", ``, all, `/ ["1,!"] ["of the request"] ["60000"]`},
-		{"0s", `,"path_override":"/check?a&b"`, all + `,"encode_raw_headers":true`, `/check?a&b ["1" "\xff"] ["of the request"] []`},
+		{
+			"0s", `,"path_override":"/check?a&b"`, all + `,"encode_raw_headers":true`,
+			`/check?a&b ["1" "\xff"] ["of the request"] []`,
+		},
 	} {
 		x := New("GET", "/", "x-a: 1", "x-a: \xff", "te: trailers", "a: a name of one letter")
 		x.Callbacks = tracingCallbacks{CallbacksOf(x)}
@@ -210,7 +239,8 @@ func TestMetadataFromHeaders(t *testing.T) {
 			w.WriteHeader(status)
 		})
 		x := New("GET", "/")
-		w.httpServiceFilter("60s", `,"authorization_response":{"dynamic_metadata_from_headers":{"patterns":[{"prefix":"x-"}]}}`, "").Request(x)
+		w.httpServiceFilter("60s",
+			`,"authorization_response":{"dynamic_metadata_from_headers":{"patterns":[{"prefix":"x-"}]}}`, "").Request(x)
 		got := x.Metadata.Struct(metadataNamespace).AsMap()
 		if delete(got, "ext_authz_duration"); fmt.Sprint(got) != "map[x-a:1 x-b:1]" {
 			t.Errorf("%d: metadata %v", status, got)
@@ -223,7 +253,9 @@ func TestMetadataFromHeaders(t *testing.T) {
 
 // An answer that is cut off is a failure of the service, unless its head has said no. The client gets nothing of its body.
 func TestTruncatedHTTPResponse(t *testing.T) {
-	for status, want := range map[int]string{200: detailsError, 201: detailsDenied, 499: detailsDenied, 500: detailsError} {
+	for status, want := range map[int]string{
+		200: detailsError, 201: detailsDenied, 499: detailsDenied, 500: detailsError,
+	} {
 		w := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("content-length", "100")
 			w.WriteHeader(status)
@@ -250,7 +282,8 @@ func TestNoCheckAfterClientDisconnect(t *testing.T) {
 func TestContextExtensionsWithoutRoute(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
-	config, err := HTTP(w.deps).NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"check_settings":{"context_extensions":{"a":"b"}}}`))
+	config, err := HTTP(w.deps).NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
+		`{"check_settings":{"context_extensions":{"a":"b"}}}`))
 	if err != nil {
 		t.Fatal(err)
 	}

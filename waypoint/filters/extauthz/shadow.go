@@ -33,7 +33,9 @@ func (f *httpFilter) recordShadowResult(x *filter.Exchange, a *checkResult, rout
 	f.counters.inc("shadow_denied", "")
 	d := shadowDecision{Result: "DENIED", Status: statusOr(a.status, http.StatusForbidden)}
 	for i := range a.replyMutations {
-		d.Headers = append(d.Headers, shadowHeader{a.replyMutations[i].name, callout.SanitizeUTF8(a.replyMutations[i].value)})
+		d.Headers = append(d.Headers, shadowHeader{
+			a.replyMutations[i].name, callout.SanitizeUTF8(a.replyMutations[i].value),
+		})
 	}
 	f.recordDecision(x, false, deniedReason(d.Status))
 	f.storeShadowDecision(x, d)

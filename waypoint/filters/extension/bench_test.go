@@ -36,7 +36,8 @@ func BenchmarkExtensions(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			x := filtertest.New("GET", "/cart?id=1", "accept: */*", "user-agent: curl/8", "x-who: a", "x-request-id: 4cf5f2b6-1f0d-4b0b-8a52-b2b8b2f4a2f4")
+			x := filtertest.New("GET", "/cart?id=1", "accept: */*", "user-agent: curl/8", "x-who: a",
+				"x-request-id: 4cf5f2b6-1f0d-4b0b-8a52-b2b8b2f4a2f4")
 			x.Conn.RemoteString = "10.0.0.1:4321"
 			b.ReportAllocs()
 			for b.Loop() {

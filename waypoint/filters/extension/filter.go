@@ -106,7 +106,10 @@ func (p *baseFilter) logPanic(m *recoveredPanic) {
 
 // panicked is the answer to a request at which the extension has panicked.
 func (p *baseFilter) panicReply() filter.Reply {
-	return filter.Reply{Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed, Reason: "extension " + p.displayName + " panicked"}
+	return filter.Reply{
+		Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed,
+		Reason: "extension " + p.displayName + " panicked",
+	}
 }
 
 // hooks is an extension that sees heads only.
@@ -136,7 +139,10 @@ func (h *hookFilter) Request(x *filter.Exchange) (a filter.Action) {
 	if r == nil {
 		return filter.Continue
 	}
-	out := filter.Reply{Status: r.Status, Body: r.Body, Details: strings.ReplaceAll(r.Why, " ", "_"), Reason: r.Why, Cause: failures.ConfiguredAnswer}
+	out := filter.Reply{
+		Status: r.Status, Body: r.Body, Details: strings.ReplaceAll(r.Why, " ", "_"), Reason: r.Why,
+		Cause: failures.ConfiguredAnswer,
+	}
 	if out.Status < http.StatusOK || out.Status > 599 {
 		out.Status = http.StatusForbidden
 	}

@@ -26,7 +26,8 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 		if ok {
 			matched++
 		}
-		if !callout.IsFramingHeader(l.Name) && (!last || len(values) != 1 || values[0] != l.Value) && !hasValues(f, l.Name, values) {
+		if !callout.IsFramingHeader(l.Name) && (!last || len(values) != 1 || values[0] != l.Value) &&
+			!hasValues(f, l.Name, values) {
 			changed = append(changed, l.Name)
 		}
 	}
@@ -35,7 +36,8 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 	if matched < len(h) {
 		for key := range h {
 			name := n.lower(key)
-			if !slices.ContainsFunc(f.All(), func(l header.Field) bool { return l.Name == name }) || key != n.canonical(name) {
+			if !slices.ContainsFunc(f.All(), func(l header.Field) bool { return l.Name == name }) ||
+				key != n.canonical(name) {
 				added = append(added, key)
 			}
 		}

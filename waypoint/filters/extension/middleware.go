@@ -77,7 +77,9 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 	c := &call{m: m, x: x, view: exchangeView{headerView{x.Request}, x, &m.baseFilter}}
 	c.extendRequest.Exchange, c.ctx.call, c.stateChanged.L = &c.view, c, &c.mu
 	if err := c.buildRequest(); err != nil {
-		return x.Reply(filter.Reply{Status: http.StatusBadRequest, Details: "bad_path", Cause: failures.BadRequest, Reason: err.Error()})
+		return x.Reply(filter.Reply{
+			Status: http.StatusBadRequest, Details: "bad_path", Cause: failures.BadRequest, Reason: err.Error(),
+		})
 	}
 	x.SetLocal(m, c)
 	x.OnEnd(c.finish)

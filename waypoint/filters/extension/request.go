@@ -23,7 +23,8 @@ func (c *call) buildRequest() error {
 		return err
 	}
 	q := (&http.Request{
-		Method: h.Method, URL: &c.parsedURL, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Body: http.NoBody, RequestURI: h.Path, Host: h.Authority, RemoteAddr: c.x.Conn.RemoteString,
+		Method: h.Method, URL: &c.parsedURL, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Body: http.NoBody,
+		RequestURI: h.Path, Host: h.Authority, RemoteAddr: c.x.Conn.RemoteString,
 		Header: make(http.Header, h.Fields.Len()),
 	}).WithContext(withSpan(&c.ctx, c.x.Record))
 	if q.RemoteAddr == "" {
@@ -83,14 +84,16 @@ func allBytes(s string, is func(c byte) bool) bool {
 }
 
 func isPlainPathByte(c byte) bool {
-	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '/' <= c && c <= '9' || c == '-' || c == '.' || c == '_' || c == '~'
+	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '/' <= c && c <= '9' || c == '-' || c == '.' ||
+		c == '_' || c == '~'
 }
 
 func isQueryByte(c byte) bool { return c > ' ' && c < 0x7f }
 
 // moved tells whether the middleware has changed the path.
 func (c *call) hasURLChanged(to *url.URL) bool {
-	return c.originalURL != [3]string{to.Path, to.RawPath, to.RawQuery} || to.Opaque != "" || to.Scheme != "" && to != &c.parsedURL
+	return c.originalURL != [3]string{to.Path, to.RawPath, to.RawQuery} || to.Opaque != "" ||
+		to.Scheme != "" && to != &c.parsedURL
 }
 
 // handOn applies the middleware's changes to the request. It returns a reply if

@@ -130,9 +130,15 @@ func (c *call) localReply() filter.Reply {
 	case c.recovered != nil || c.truncated:
 		return filter.Reply{Status: http.StatusBadGateway, Details: "extension_aborted", Cause: failures.CutOff}
 	case c.bodyTooLarge:
-		return filter.Reply{Status: http.StatusInternalServerError, Details: "extension_answer_too_long", Cause: failures.FilterFailed, Reason: c.m.displayName + ": " + errBodyTooLarge.Error()}
+		return filter.Reply{
+			Status: http.StatusInternalServerError, Details: "extension_answer_too_long", Cause: failures.FilterFailed,
+			Reason: c.m.displayName + ": " + errBodyTooLarge.Error(),
+		}
 	}
-	r := filter.Reply{Status: c.status, Body: string(c.localBody), Details: c.m.displayName, Cause: failures.ConfiguredAnswer, Reason: "extension " + c.m.displayName + " sent the response"}
+	r := filter.Reply{
+		Status: c.status, Body: string(c.localBody), Details: c.m.displayName, Cause: failures.ConfiguredAnswer,
+		Reason: "extension " + c.m.displayName + " sent the response",
+	}
 	if r.Status < http.StatusOK {
 		r.Status = http.StatusOK
 	}

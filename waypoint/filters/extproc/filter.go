@@ -61,9 +61,10 @@ func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	if o.Routes.Format.CEL == nil { // attributes are compiled in an environment that knows no node
 		o.Routes.Format.CEL = cel.NewEnv(nil)
 	}
-	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *extprocv3.ExternalProcessor) (filter.HTTP, error) {
-		return compile(base, name, c, o)
-	})
+	out := filter.NewStatsCompiler(
+		func(base string, name filter.Named, c *extprocv3.ExternalProcessor) (filter.HTTP, error) {
+			return compile(base, name, c, o)
+		})
 	return filter.WithPerRoute(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
@@ -104,12 +105,16 @@ type httpFilter struct {
 func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *deps.Deps) (*httpFilter, error) {
 	f := &httpFilter{
 		Deps: o, Named: name, maxTimeout: c.GetMaxMessageTimeout().AsDuration(),
-		errorStatus: http.StatusInternalServerError, sendBodyEarly: c.GetSendBodyWithoutWaitingForHeaderResponse(), observeOnly: c.GetObservabilityMode(),
-		disableImmediateResponse: c.GetDisableImmediateResponse(), allowContentLength: c.GetAllowContentLengthHeader(), allowModeOverride: c.GetAllowModeOverride(),
-		routeCacheAction: c.GetRouteCacheAction(),
-		timeout:          xdsvalue.Duration(c.GetMessageTimeout(), defaultMessageTimeout), deferredCloseTimeout: xdsvalue.Duration(c.GetDeferredCloseTimeout(), defaultDeferredCloseTimeout),
+		errorStatus: http.StatusInternalServerError, sendBodyEarly: c.GetSendBodyWithoutWaitingForHeaderResponse(),
+		observeOnly:              c.GetObservabilityMode(),
+		disableImmediateResponse: c.GetDisableImmediateResponse(), allowContentLength: c.GetAllowContentLengthHeader(),
+		allowModeOverride:    c.GetAllowModeOverride(),
+		routeCacheAction:     c.GetRouteCacheAction(),
+		timeout:              xdsvalue.Duration(c.GetMessageTimeout(), defaultMessageTimeout),
+		deferredCloseTimeout: xdsvalue.Duration(c.GetDeferredCloseTimeout(), defaultDeferredCloseTimeout),
 		settings: settings{
-			failOpen: c.GetFailureModeAllow(), forwardNamespaces: c.GetMetadataOptions().GetForwardingNamespaces().GetUntyped(),
+			failOpen:          c.GetFailureModeAllow(),
+			forwardNamespaces: c.GetMetadataOptions().GetForwardingNamespaces().GetUntyped(),
 			receiveNamespaces: c.GetMetadataOptions().GetReceivingNamespaces().GetUntyped(),
 		},
 	}
@@ -123,7 +128,8 @@ func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *
 		f.routeCacheAction = extprocv3.ExternalProcessor_RETAIN
 	}
 	if c.GetProcessingRequestModifier() != nil {
-		return nil, errors.New("processing_request_modifier: not supported; the external processor would receive different input")
+		return nil, errors.New(
+			"processing_request_modifier: not supported; the external processor would receive different input")
 	}
 	if err := f.compileService(c); err != nil {
 		return nil, err
@@ -149,7 +155,8 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 		return fmt.Errorf("processing_mode.%w", err)
 	}
 	if f.httpService != nil && !f.mode.sendsOnlyHeaders() {
-		return errors.New("http_service: only headers can be sent over HTTP, but processing_mode includes bodies or trailers")
+		return errors.New(
+			"http_service: only headers can be sent over HTTP, but processing_mode includes bodies or trailers")
 	}
 	if f.observeOnly && (f.mode[dirRequest].isDuplex() || f.mode[dirResponse].isDuplex()) {
 		return errors.New("observability_mode: cannot be combined with FULL_DUPLEX_STREAMED")
@@ -165,7 +172,8 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 }
 
 func (f *httpFilter) compileRulesAndStats(base string, c *extprocv3.ExternalProcessor) (err error) {
-	if f.mutationRules, err = callout.NewMutationRules(cmp.Or(c.GetMutationRules(), &rulesv3.HeaderMutationRules{})); err != nil { // none: Envoy's defaults, not everything
+	if f.mutationRules, err = callout.NewMutationRules(cmp.Or(c.GetMutationRules(),
+		&rulesv3.HeaderMutationRules{})); err != nil { // none: Envoy's defaults, not everything
 		return fmt.Errorf("mutation_rules.%w", err)
 	}
 	forward := c.GetForwardRules()
@@ -175,7 +183,8 @@ func (f *httpFilter) compileRulesAndStats(base string, c *extprocv3.ExternalProc
 	if f.disallowedHeaders, err = route.CompileNameMatcher(forward.GetDisallowedHeaders()); err != nil {
 		return fmt.Errorf("forward_rules.disallowed_headers.%w", err)
 	}
-	if f.attributes, f.NoteList, err = compileAttributes(f.Routes.Format.CEL, c.GetRequestAttributes(), c.GetResponseAttributes()); err != nil {
+	if f.attributes, f.NoteList, err = compileAttributes(f.Routes.Format.CEL, c.GetRequestAttributes(),
+		c.GetResponseAttributes()); err != nil {
 		return err
 	}
 	base += "ext_proc."
@@ -198,7 +207,8 @@ type perRoute struct {
 func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error) {
 	r := &perRoute{overrides: c.GetOverrides(), disabled: c.GetDisabled()}
 	if r.overrides.GetProcessingRequestModifier() != nil {
-		return nil, errors.New("overrides.processing_request_modifier: not supported; the external processor would receive different input")
+		return nil, errors.New("overrides.processing_request_modifier: not supported; the external processor would " +
+			"receive different input")
 	}
 	if r.compiled.mode, err = newProcessingMode(r.overrides.GetProcessingMode()); err != nil {
 		return nil, fmt.Errorf("overrides.processing_mode.%w", err)
@@ -211,7 +221,8 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error)
 	for _, h := range r.overrides.GetGrpcInitialMetadata() {
 		r.initialMetadata = append(r.initialMetadata, strings.ToLower(h.GetKey()), callout.HeaderValue(h)) // HTTP/2 has no capitals in names
 	}
-	r.compiled.attributes, _, err = compileAttributes(o.Routes.Format.CEL, r.overrides.GetRequestAttributes(), r.overrides.GetResponseAttributes())
+	r.compiled.attributes, _, err = compileAttributes(o.Routes.Format.CEL, r.overrides.GetRequestAttributes(),
+		r.overrides.GetResponseAttributes())
 	return r, err
 }
 

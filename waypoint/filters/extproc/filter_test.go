@@ -46,7 +46,8 @@ func (p *fakeProcessor) Process(s servicev3.ExternalProcessor_ProcessServer) err
 			return nil
 		}
 		p.mu.Lock()
-		p.received = append(p.received, strings.TrimPrefix(fmt.Sprintf("%T", q.GetRequest()), "*ext_procv3.ProcessingRequest_"))
+		p.received = append(p.received,
+			strings.TrimPrefix(fmt.Sprintf("%T", q.GetRequest()), "*ext_procv3.ProcessingRequest_"))
 		p.mu.Unlock()
 		switch responses {
 		case "hang":
@@ -89,11 +90,20 @@ func (p *fakeProcessor) startFilter(t *testing.T, config string) filter.HTTP {
 	addr := l.Addr().String()
 	p.address = addr
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"processor": {
-		Name: "processor", Protocol: compiled.UpstreamHTTP2, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
-		Endpoints: []*compiled.Endpoint{{Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: 1, Hops: []compiled.Hop{{Dial: addr}}}},
+		Name: "processor", Protocol: compiled.UpstreamHTTP2,
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many,
+		},
+		Endpoints: []*compiled.Endpoint{
+			{
+				Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: 1,
+				Hops: []compiled.Hop{{Dial: addr}},
+			},
+		},
 	}}})
-	return MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Clusters: m}), "processor", ParseJSON(t, &extprocv3.ExternalProcessor{},
-		`{"grpc_service":{"envoy_grpc":{"cluster_name":"processor"}},"message_timeout":"20s"`+config+`}`))
+	return MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Clusters: m}), "processor",
+		ParseJSON(t, &extprocv3.ExternalProcessor{},
+			`{"grpc_service":{"envoy_grpc":{"cluster_name":"processor"}},"message_timeout":"20s"`+config+`}`))
 }
 
 const (
@@ -117,15 +127,41 @@ func TestRequestProcessing(t *testing.T) {
 		{"it answers itself", "", []string{`{"immediate_response":{"status":{"code":"Forbidden"}}}`}, 403, ""},
 		{"it fails", "", []string{"not JSON"}, 500, ""},
 		{"it fails, and is passed over", failOpenConfig, []string{"not JSON"}, 0, "hello"},
-		{"it does not answer", `,"max_message_timeout":"1s"`, []string{`{"override_message_timeout":"0.001s"}`, "hang"}, 504, ""},
-		{"it wants what it may not", failOpenConfig, []string{`{"request_headers":{"response":{"header_mutation":{"set_headers":[{"header":{"key":"a b","raw_value":"YQ=="}}]}}}}`}, 500, ""},
-		{"another body", bufferedConfig, []string{continueResponse, `{"request_body":{"response":{"body_mutation":{"body":"b3RoZXI="}}}}`}, 0, "other"},
+		{
+			"it does not answer", `,"max_message_timeout":"1s"`,
+			[]string{`{"override_message_timeout":"0.001s"}`, "hang"}, 504, "",
+		},
+		{
+			"it wants what it may not", failOpenConfig, []string{
+				`{"request_headers":{"response":{"header_mutation":{"set_headers":[{"header":{"key":"a b","raw_value":"YQ=="}}]}}}}`,
+			}, 500, "",
+		},
+		{
+			"another body", bufferedConfig, []string{
+				continueResponse, `{"request_body":{"response":{"body_mutation":{"body":"b3RoZXI="}}}}`,
+			}, 0, "other",
+		},
 		{"no word on the body", bufferedConfig, []string{continueResponse, "end"}, 0, "hello"},
-		{"a stream", streamedConfig, []string{continueResponse, `{"request_body":{"response":{"body_mutation":{"body":"b3RoZXI="}}}}`}, 0, "other"},
-		{"a stream that fails, and is passed over", streamedConfig + failOpenConfig, []string{continueResponse, "not JSON"}, 0, "hello"},
+		{
+			"a stream", streamedConfig, []string{
+				continueResponse, `{"request_body":{"response":{"body_mutation":{"body":"b3RoZXI="}}}}`,
+			}, 0, "other",
+		},
+		{
+			"a stream that fails, and is passed over", streamedConfig + failOpenConfig,
+			[]string{continueResponse, "not JSON"}, 0, "hello",
+		},
 		{"a stream that fails", streamedConfig, []string{continueResponse, "not JSON"}, 0, "error: ext_proc_error"},
-		{"at its own pace", duplexConfig, []string{continueResponse, `{"request_body":{"response":{"body_mutation":{"streamed_response":{"body":"b3RoZXI=","end_of_stream":true}}}}}`}, 0, "other"},
-		{"what it keeps is lost, and nobody pretends that it is not", duplexConfig + failOpenConfig, []string{continueResponse, "end"}, 0, "error: ext_proc_error"},
+		{
+			"at its own pace", duplexConfig, []string{
+				continueResponse,
+				`{"request_body":{"response":{"body_mutation":{"streamed_response":{"body":"b3RoZXI=","end_of_stream":true}}}}}`,
+			}, 0, "other",
+		},
+		{
+			"what it keeps is lost, and nobody pretends that it is not", duplexConfig + failOpenConfig,
+			[]string{continueResponse, "end"}, 0, "error: ext_proc_error",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := &fakeProcessor{script: c.responses}
@@ -199,7 +235,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`{"http_service":{"http_service":{"http_uri":{"uri":"a","cluster":"a","timeout":"1s"}}},"processing_mode":{"response_body_mode":"BUFFERED"}}`: "only headers can be sent",
 		`{"grpc_service":{"envoy_grpc":{"cluster_name":"a"}},"disable_clear_route_cache":true,"route_cache_action":"CLEAR"}`:                          "route_cache_action",
 	} {
-		_, err := HTTP(deps.Deps{Stats: metrics.NewStats()}).New("a", ParseJSON(t, &extprocv3.ExternalProcessor{}, config))
+		_, err := HTTP(deps.Deps{Stats: metrics.NewStats()}).New("a",
+			ParseJSON(t, &extprocv3.ExternalProcessor{}, config))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want a word about %s", config, err, want)
 		}
@@ -210,8 +247,10 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 func TestObserverByAddress(t *testing.T) {
 	p := &fakeProcessor{}
 	clusters := p.startFilter(t, "").(*httpFilter).Clusters
-	f := MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Clusters: clusters}), "processor", ParseJSON(t, &extprocv3.ExternalProcessor{},
-		`{"grpc_service":{"google_grpc":{"target_uri":"`+p.address+`","stat_prefix":"a"}},"observability_mode":true}`))
+	f := MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Clusters: clusters}), "processor",
+		ParseJSON(t, &extprocv3.ExternalProcessor{},
+			`{"grpc_service":{"google_grpc":{"target_uri":"`+p.address+
+				`","stat_prefix":"a"}},"observability_mode":true}`))
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue {
 		t.Fatalf("the request does not go on: %+v", x.TakeReply())
@@ -227,7 +266,8 @@ func TestObserverByAddress(t *testing.T) {
 // The names of a route's metadata may have capitals, with which a server of HTTP/2 would refuse the stream.
 func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	f := (&fakeProcessor{script: []string{`{"request_headers":{}}`}}).startFilter(t, "")
-	config, err := HTTP(deps.Deps{}).NewRoute(ParseJSON(t, &extprocv3.ExtProcPerRoute{}, `{"overrides":{"grpc_initial_metadata":[{"key":"X-Tenant","value":"a"}]}}`))
+	config, err := HTTP(deps.Deps{}).NewRoute(ParseJSON(t, &extprocv3.ExtProcPerRoute{},
+		`{"overrides":{"grpc_initial_metadata":[{"key":"X-Tenant","value":"a"}]}}`))
 	if err != nil {
 		t.Fatal(err)
 	}

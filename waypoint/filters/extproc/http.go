@@ -20,7 +20,9 @@ func (c *session) sendOverHTTP(q *procRequest) error {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, max(c.f.timeout, 1))
 	defer cancel()
-	h := &message.Head{Method: http.MethodPost, Scheme: "http", Authority: c.httpService.Authority, Path: c.httpService.Path}
+	h := &message.Head{
+		Method: http.MethodPost, Scheme: "http", Authority: c.httpService.Authority, Path: c.httpService.Path,
+	}
 	h.Fields.CopyFrom(&c.traceHeaders)
 	h.Fields.AppendID(header.ContentType, "application/json")
 	c.f.incCounter("stream_msgs_sent")

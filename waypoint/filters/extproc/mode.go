@@ -51,14 +51,22 @@ func (m processingMode) sendsOnlyHeaders() bool {
 // newMode reads a configured mode: heads are sent by default, trailers are not.
 func newProcessingMode(c *extprocv3.ProcessingMode) (processingMode, error) {
 	m := processingMode{
-		{c.GetRequestHeaderMode() != extprocv3.ProcessingMode_SKIP, c.GetRequestTrailerMode() == extprocv3.ProcessingMode_SEND, c.GetRequestBodyMode()},
-		{c.GetResponseHeaderMode() != extprocv3.ProcessingMode_SKIP, c.GetResponseTrailerMode() == extprocv3.ProcessingMode_SEND, c.GetResponseBodyMode()},
+		{
+			c.GetRequestHeaderMode() != extprocv3.ProcessingMode_SKIP,
+			c.GetRequestTrailerMode() == extprocv3.ProcessingMode_SEND, c.GetRequestBodyMode(),
+		},
+		{
+			c.GetResponseHeaderMode() != extprocv3.ProcessingMode_SKIP,
+			c.GetResponseTrailerMode() == extprocv3.ProcessingMode_SEND, c.GetResponseBodyMode(),
+		},
 	}
 	return m, m.validate()
 }
 
 func (m processingMode) validate() error {
-	for s, names := range [...][2]string{{"request_body_mode", "request_trailer_mode"}, {"response_body_mode", "response_trailer_mode"}} {
+	for s, names := range [...][2]string{
+		{"request_body_mode", "request_trailer_mode"}, {"response_body_mode", "response_trailer_mode"},
+	} {
 		switch p := m[s]; {
 		case p.body == extprocv3.ProcessingMode_GRPC:
 			return errors.New(names[0] + ": GRPC is not supported")

@@ -25,7 +25,8 @@ func (f *httpFilter) headerMap(h callout.HeaderView) *corev3.HeaderMap {
 	out := &corev3.HeaderMap{}
 	h.Lines(func(name, value string) {
 		if f.shouldForward(name) {
-			out.Headers = append(out.Headers, &corev3.HeaderValue{Key: callout.SanitizeUTF8(name), RawValue: []byte(value)})
+			out.Headers = append(out.Headers,
+				&corev3.HeaderValue{Key: callout.SanitizeUTF8(name), RawValue: []byte(value)})
 		}
 	})
 	return out
@@ -66,7 +67,8 @@ func (f *httpFilter) applyHeaderMutation(h callout.HeaderView, m *servicev3.Head
 		if name == "host" { // in whatever message
 			name = ":authority"
 		}
-		if got := h.Set(name, value, o.GetAppend().GetValue()); got == callout.InvalidPseudoHeader || got == callout.InvalidHeader { //nolint:staticcheck // Envoy looks at nothing else
+		if got := h.Set(name, value, o.GetAppend().GetValue()); got == callout.InvalidPseudoHeader ||
+			got == callout.InvalidHeader { //nolint:staticcheck // Envoy looks at nothing else
 			return invalidMutationError("Invalid character in set_headers mutation.")
 		}
 	}
@@ -80,7 +82,8 @@ func (f *httpFilter) canMutate(name string, remove bool) (bool, error) {
 		f.incCounter("rejected_header_mutations")
 	}
 	if err != nil {
-		return false, invalidMutationError("Invalid attempt to " + map[bool]string{true: "remove ", false: "modify "}[remove] + name)
+		return false, invalidMutationError("Invalid attempt to " +
+			map[bool]string{true: "remove ", false: "modify "}[remove] + name)
 	}
 	return ok, nil
 }

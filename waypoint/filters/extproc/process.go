@@ -41,7 +41,8 @@ func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 		if err == nil {
 			replaced, err = c.applyHeadersResponse(s, h, a, early)
 		}
-		if action := c.actionForError(err, early != nil && early.isHeldByProcessor()); action != filter.Continue || replaced {
+		if action := c.actionForError(err, early != nil && early.isHeldByProcessor()); action != filter.Continue ||
+			replaced {
 			return action
 		}
 	}
@@ -51,7 +52,8 @@ func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 	if !hasBody || c.isStopped() && early == nil {
 		return filter.Continue
 	}
-	if p.body != extprocv3.ProcessingMode_NONE && !c.f.allowContentLength && (p.body != extprocv3.ProcessingMode_BUFFERED || !p.headers) {
+	if p.body != extprocv3.ProcessingMode_NONE && !c.f.allowContentLength &&
+		(p.body != extprocv3.ProcessingMode_BUFFERED || !p.headers) {
 		h.Fields.Del(header.ContentLength) // the service may change how long the body is
 	}
 	switch {
@@ -91,7 +93,9 @@ func (c *session) captureContext(s direction) {
 
 // question begins a question about a message, and notes that the service is shown something of it. The first one has the attributes.
 func (c *session) newRequest(s direction) *procRequest {
-	q := &procRequest{MetadataContext: c.metadataContext[s], Attributes: c.attributeValues[s], ObservabilityMode: c.f.observeOnly}
+	q := &procRequest{
+		MetadataContext: c.metadataContext[s], Attributes: c.attributeValues[s], ObservabilityMode: c.f.observeOnly,
+	}
 	c.attributeValues[s] = nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -100,7 +104,8 @@ func (c *session) newRequest(s direction) *procRequest {
 }
 
 func (c *session) headersRequest(s direction, h *message.Head, end bool) *procRequest {
-	q, part := c.newRequest(s), &servicev3.HttpHeaders{Headers: c.f.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
+	q, part := c.newRequest(s),
+		&servicev3.HttpHeaders{Headers: c.f.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
 	if s == dirRequest {
 		q.Request = &servicev3.ProcessingRequest_RequestHeaders{RequestHeaders: part}
 	} else {
@@ -167,14 +172,16 @@ func (c *session) roundTrip(s direction, q *procRequest, startBody func()) (*pro
 		}
 		// It says first how it wants to see the body.
 		if was := c.mode[s].isDuplex(); !c.overrideMode(a.GetModeOverride()) || was || !c.mode[s].isDuplex() {
-			return nil, spuriousMessageError("a message with only mode_override can only switch the request body mode to FULL_DUPLEX_STREAMED")
+			return nil, spuriousMessageError(
+				"a message with only mode_override can only switch the request body mode to FULL_DUPLEX_STREAMED")
 		}
 	}
 }
 
 // changeMode does as the service asks, if it may.
 func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
-	if m == nil || !c.f.allowModeOverride || c.f.sendBodyEarly || c.f.mode[dirRequest].isDuplex() || c.f.mode[dirResponse].isDuplex() {
+	if m == nil || !c.f.allowModeOverride || c.f.sendBodyEarly || c.f.mode[dirRequest].isDuplex() ||
+		c.f.mode[dirResponse].isDuplex() {
 		return false
 	}
 	to := c.settings.mode.withOverride(m)
@@ -186,7 +193,9 @@ func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
 }
 
 // obeyHead does what the service says of a head. replaced: it has given the whole message, and sees nothing more of it.
-func (c *session) applyHeadersResponse(s direction, h *message.Head, a *procResponse, early *streamedBody) (replaced bool, _ error) {
+func (c *session) applyHeadersResponse(
+	s direction, h *message.Head, a *procResponse, early *streamedBody,
+) (replaced bool, _ error) {
 	r, err := expectResponse(c, s, "the headers", a.GetRequestHeaders(), a.GetResponseHeaders())
 	if err != nil {
 		return false, err
@@ -198,7 +207,8 @@ func (c *session) applyHeadersResponse(s direction, h *message.Head, a *procResp
 		c.overrideMode(a.GetModeOverride()) // The new mode decides who controls content-length.
 	}
 	length := c.mode[s].body == extprocv3.ProcessingMode_BUFFERED || c.f.allowContentLength
-	if err := c.f.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields, AllowContentLength: length}, m.GetHeaderMutation(), replaced); err != nil {
+	if err := c.f.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields, AllowContentLength: length},
+		m.GetHeaderMutation(), replaced); err != nil {
 		return false, err
 	}
 	c.maybeClearRoute(s, m)
@@ -214,7 +224,9 @@ func (c *session) applyHeadersResponse(s direction, h *message.Head, a *procResp
 		return false, rpc.ErrNoMemory
 	}
 	if early != nil && early.bypass() && !changed {
-		return false, invalidMutationError("CONTINUE_AND_REPLACE without a body would drop the part of the body that the processor has already received")
+		return false,
+			invalidMutationError("CONTINUE_AND_REPLACE without a body would drop the part of the body that the " +
+				"processor has already received")
 	}
 	if changed {
 		h.Fields.Del(header.ContentLength)
@@ -248,7 +260,8 @@ func (c *session) maybeClearRoute(s direction, m *servicev3.CommonResponse) {
 		if wanted {
 			c.f.incCounter("clear_route_cache_ignored")
 		}
-	case c.f.routeCacheAction == extprocv3.ExternalProcessor_CLEAR, c.f.routeCacheAction == extprocv3.ExternalProcessor_DEFAULT && wanted:
+	case c.f.routeCacheAction == extprocv3.ExternalProcessor_CLEAR,
+		c.f.routeCacheAction == extprocv3.ExternalProcessor_DEFAULT && wanted:
 		c.x.ClearRoute()
 	case wanted:
 		c.f.incCounter("clear_route_cache_disabled")
@@ -291,7 +304,8 @@ func (c *session) applyBodyResponse(s direction, h *message.Head, a *procRespons
 	}
 	c.applyMetadata(a)
 	m := r.GetResponse()
-	if err := c.f.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields, AllowContentLength: !partial}, m.GetHeaderMutation(), false); err != nil {
+	if err := c.f.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields, AllowContentLength: !partial},
+		m.GetHeaderMutation(), false); err != nil {
 		return err
 	}
 	c.maybeClearRoute(s, m)
@@ -302,7 +316,8 @@ func (c *session) applyBodyResponse(s direction, h *message.Head, a *procRespons
 	if !c.memory.Grow(len(body)) {
 		return rpc.ErrNoMemory
 	}
-	if n, err := strconv.Atoi(h.Fields.Value(header.ContentLength)); err == nil && !partial && (changed && n != len(body) || !changed && n != was) {
+	if n, err := strconv.Atoi(h.Fields.Value(header.ContentLength)); err == nil && !partial &&
+		(changed && n != len(body) || !changed && n != was) {
 		return invalidMutationError("mismatch between content length and the length of the mutated body")
 	}
 	switch {

@@ -94,7 +94,8 @@ const defaultMaxMessageBytes = 4 << 20
 
 func newSession(f *httpFilter, s *settings, x *filter.Exchange) *session {
 	c := &session{f: f, settings: s, x: x, mode: s.mode, protocolConfig: &servicev3.ProtocolConfiguration{
-		RequestBodyMode: s.mode[dirRequest].body, ResponseBodyMode: s.mode[dirResponse].body, SendBodyWithoutWaitingForHeaderResponse: f.sendBodyEarly,
+		RequestBodyMode: s.mode[dirRequest].body, ResponseBodyMode: s.mode[dirResponse].body,
+		SendBodyWithoutWaitingForHeaderResponse: f.sendBodyEarly,
 	}}
 	c.memory, c.maxMessageBytes = x.Reserve(), max(defaultMaxMessageBytes, x.BodyLimit()+maxQueuedBytes)
 	c.stateChanged.L = &c.mu
@@ -194,7 +195,9 @@ func (c *session) send(q *procRequest) error {
 }
 
 func (c *session) openStream(q *procRequest) (*rpc.Stream, error) {
-	return c.service.Open(c.ctx, c.f.Clusters, processMethod, q, func(h *message.Head) { h.Fields.CopyFrom(&c.traceHeaders) })
+	return c.service.Open(c.ctx, c.f.Clusters, processMethod, q, func(h *message.Head) {
+		h.Fields.CopyFrom(&c.traceHeaders)
+	})
 }
 
 // listen takes what the service says until its stream ends.
@@ -281,7 +284,8 @@ func (c *session) enqueueResponse(a *procResponse) {
 	}
 	s := dirRequest
 	switch a.GetResponse().(type) {
-	case *servicev3.ProcessingResponse_ResponseHeaders, *servicev3.ProcessingResponse_ResponseBody, *servicev3.ProcessingResponse_ResponseTrailers:
+	case *servicev3.ProcessingResponse_ResponseHeaders, *servicev3.ProcessingResponse_ResponseBody,
+		*servicev3.ProcessingResponse_ResponseTrailers:
 		s = dirResponse
 	}
 	if !c.messageSent[s] || a.GetResponse() == nil && c.waiters[s] == nil { // whoever waits finds that it makes no sense
@@ -388,7 +392,8 @@ func (c *session) await(s direction, w *responseWaiter) (*procResponse, error) {
 			c.stopped = true
 			c.f.incCounter("stream_msgs_received")
 			return nil, immediateResponseError{c.immediateResponse}
-		case w.timedOut && errors.Is(context.Cause(c.ctx), errMessageTimeout), w.timedOut && c.ctx.Err() == nil && c.err == nil:
+		case w.timedOut && errors.Is(context.Cause(c.ctx), errMessageTimeout),
+			w.timedOut && c.ctx.Err() == nil && c.err == nil:
 			c.f.incCounter("message_timeouts")
 			return nil, errMessageTimeout
 		case c.ctx.Err() != nil:
@@ -438,7 +443,8 @@ func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	}
 	if isLimitError(err) {
 		// Envoy would have applied the response, so failure_mode_allow must not.
-		return new(callout.NoMemoryReply("the response of the external processor " + c.clusterName() + " exceeds a limit: " + err.Error()))
+		return new(callout.NoMemoryReply("the response of the external processor " + c.clusterName() +
+			" exceeds a limit: " + err.Error()))
 	}
 	if (err == io.EOF || wasStopped) && !bodyLost { // it has seen enough
 		return nil
@@ -459,7 +465,10 @@ func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 		return nil
 	}
 	c.f.incCounter("immediate_responses_sent")
-	r := &filter.Reply{Status: c.f.errorStatus, Cause: failures.FilterFailed, Reason: "the external processor " + c.clusterName() + " failed: " + err.Error()}
+	r := &filter.Reply{
+		Status: c.f.errorStatus, Cause: failures.FilterFailed,
+		Reason: "the external processor " + c.clusterName() + " failed: " + err.Error(),
+	}
 	var statusErr *rpc.StatusError
 	switch {
 	case errors.Is(err, errMessageTimeout):
@@ -491,7 +500,10 @@ func (c *session) clusterName() string {
 
 // immediate is the answer that the service gives the client.
 func (c *session) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply {
-	out := &filter.Reply{Status: int(r.GetStatus().GetCode()), Body: string(r.GetBody()), Details: sanitizeDetails(r.GetDetails()), Reason: "the external processor sent an immediate response"}
+	out := &filter.Reply{
+		Status: int(r.GetStatus().GetCode()), Body: string(r.GetBody()), Details: sanitizeDetails(r.GetDetails()),
+		Reason: "the external processor sent an immediate response",
+	}
 	if out.Status < 200 || out.Status > 599 {
 		out.Status = 200
 	}

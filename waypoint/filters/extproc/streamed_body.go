@@ -140,7 +140,8 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 		return false
 	}
 	if !f.memory.Resize(f.queuedBytes + len(b)) {
-		b, tail, err = nil, nil, new(callout.NoMemoryReply("not enough memory to buffer the body for the external processor"))
+		b, tail, err = nil, nil,
+			new(callout.NoMemoryReply("not enough memory to buffer the body for the external processor"))
 	}
 	processing := !c.stopped && !f.bypassed && f.body != extprocv3.ProcessingMode_NONE
 	last := err == io.EOF && tail == nil

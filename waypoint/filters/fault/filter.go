@@ -50,7 +50,8 @@ func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compi
 		return &httpFilter{
 			Named: name, settings: s, randN: randN,
 			delays: stats.Counter("http.fault.delays_injected"), aborts: stats.Counter("http.fault.aborts_injected"),
-			overflows: stats.Counter("http.fault.faults_overflow"), activeGauge: stats.Gauge("http.fault.active_faults"),
+			overflows:   stats.Counter("http.fault.faults_overflow"),
+			activeGauge: stats.Gauge("http.fault.active_faults"),
 		}, nil
 	})
 	return filter.WithPerRoute(out, compile)
@@ -92,7 +93,10 @@ func compile(c *faultv3.HTTPFault) (*settings, error) {
 		s.maxActive = int64(m.GetValue())
 	}
 	if d := c.GetDelay(); d != nil {
-		s.delay = &delayFault{fixed: d.GetFixedDelay().AsDuration(), byHeader: d.GetHeaderDelay() != nil, fraction: callout.NewFraction(d.GetPercentage())}
+		s.delay = &delayFault{
+			fixed: d.GetFixedDelay().AsDuration(), byHeader: d.GetHeaderDelay() != nil,
+			fraction: callout.NewFraction(d.GetPercentage()),
+		}
 	}
 	if a := c.GetAbort(); a != nil {
 		s.abort = newAbortFault(a)
@@ -102,8 +106,10 @@ func compile(c *faultv3.HTTPFault) (*settings, error) {
 	}
 	for _, key := range []struct{ field, value string }{
 		{"delay_percent_runtime", c.GetDelayPercentRuntime()}, {"abort_percent_runtime", c.GetAbortPercentRuntime()},
-		{"delay_duration_runtime", c.GetDelayDurationRuntime()}, {"abort_http_status_runtime", c.GetAbortHttpStatusRuntime()},
-		{"abort_grpc_status_runtime", c.GetAbortGrpcStatusRuntime()}, {"max_active_faults_runtime", c.GetMaxActiveFaultsRuntime()},
+		{"delay_duration_runtime", c.GetDelayDurationRuntime()},
+		{"abort_http_status_runtime", c.GetAbortHttpStatusRuntime()},
+		{"abort_grpc_status_runtime", c.GetAbortGrpcStatusRuntime()},
+		{"max_active_faults_runtime", c.GetMaxActiveFaultsRuntime()},
 	} {
 		if key.value != "" {
 			s.NoteList = append(s.NoteList, key.field+": Envoy runtime keys are not supported")
@@ -176,7 +182,8 @@ func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r 
 		percentage = "x-envoy-fault-abort-request-percentage"
 		if code, present := parseUintHeader(x, "x-envoy-fault-abort-grpc-request", 31); present {
 			r.GRPCStatus = telemetry.GRPC(uint32(code))
-		} else if code, present := parseUintHeader(x, "x-envoy-fault-abort-request", 32); present && code >= 200 && code < 600 {
+		} else if code, present := parseUintHeader(x, "x-envoy-fault-abort-request", 32); present &&
+			code >= 200 && code < 600 {
 			r.Status = int(code)
 		} else {
 			return r, false

@@ -77,7 +77,8 @@ func TestAbort(t *testing.T) {
 		t.Fatal("not aborted")
 	}
 	got := x.TakeReply()
-	if got.Status != 418 || got.Body != "fault filter abort" || got.Details != "fault_filter_abort" || got.Flag != telemetry.FlagFaultInjected {
+	if got.Status != 418 || got.Body != "fault filter abort" || got.Details != "fault_filter_abort" ||
+		got.Flag != telemetry.FlagFaultInjected {
 		t.Errorf("%+v", got)
 	}
 	if x.Metadata.Get("envoy.filters.http.fault", "why").GetStringValue() != "test" {
@@ -92,7 +93,8 @@ func TestAbort(t *testing.T) {
 func TestGRPCAbort(t *testing.T) {
 	x, a := newFixture(t).sendRequest(t, `{"abort":{"grpc_status":14,"response_body":"mine",`+fullPercentage+`}}`)
 	got := x.TakeReply()
-	if code, ok := got.GRPCStatus.Code(); a != filter.Stop || !ok || code != 14 || got.Status != 200 || got.Body != "mine" {
+	if code, ok := got.GRPCStatus.Code(); a != filter.Stop || !ok || code != 14 || got.Status != 200 ||
+		got.Body != "mine" {
 		t.Errorf("%v %+v", a, got)
 	}
 }
@@ -151,7 +153,8 @@ func TestMaxActiveFaults(t *testing.T) {
 
 func TestHeaderControlledFaults(t *testing.T) {
 	r := newFixture(t)
-	config := `{"delay":{"header_delay":{},` + fullPercentage + `},"abort":{"header_abort":{},"percentage":{"numerator":50}}}`
+	config := `{"delay":{"header_delay":{},` + fullPercentage +
+		`},"abort":{"header_abort":{},"percentage":{"numerator":50}}}`
 	if x, a := r.sendRequest(t, config); a != filter.Continue || x.Record.Flags != 0 {
 		t.Error("a fault that nobody asked for")
 	}
@@ -167,11 +170,13 @@ func TestHeaderControlledFaults(t *testing.T) {
 	}
 	// A smaller share, but not a larger one.
 	r.randomValues = []uint64{10}
-	if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: 429", "x-envoy-fault-abort-request-percentage: 10"); a != filter.Continue {
+	if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: 429",
+		"x-envoy-fault-abort-request-percentage: 10"); a != filter.Continue {
 		t.Error("percentage 10 hits 10")
 	}
 	r.randomValues = []uint64{50}
-	if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: 429", "x-envoy-fault-abort-request-percentage: 100"); a != filter.Continue {
+	if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: 429",
+		"x-envoy-fault-abort-request-percentage: 100"); a != filter.Continue {
 		t.Error("a client made the share larger")
 	}
 	for _, bad := range []string{"99", "600", "-1", "x", ""} {
@@ -180,7 +185,8 @@ func TestHeaderControlledFaults(t *testing.T) {
 		}
 	}
 	// Without header_abort and header_delay nobody asks.
-	if x, a := r.sendRequest(t, `{"abort":{"http_status":503}}`, "x-envoy-fault-abort-request: 429", "x-envoy-fault-delay-request: 5"); a != filter.Continue || r.slept != 0 {
+	if x, a := r.sendRequest(t, `{"abort":{"http_status":503}}`, "x-envoy-fault-abort-request: 429",
+		"x-envoy-fault-delay-request: 5"); a != filter.Continue || r.slept != 0 {
 		t.Errorf("%v, slept %v, flags %v", a, r.slept, x.Record.Flags)
 	}
 }
@@ -207,11 +213,13 @@ func TestUnsupportedConfig(t *testing.T) {
 		`{"delay":{}}`:                    "FaultDelaySecifier",
 		`{"delay":{"fixed_delay":"-1s"}}`: "FixedDelay",
 	} {
-		if _, err := c.NewRoute(ParseJSON(t, &faultv3.HTTPFault{}, config)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := c.NewRoute(ParseJSON(t, &faultv3.HTTPFault{}, config)); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s gives error %v", config, err)
 		}
 	}
-	v, err := c.NewRoute(ParseJSON(t, &faultv3.HTTPFault{}, `{"response_rate_limit":{"fixed_limit":{"limit_kbps":1}},"abort_percent_runtime":"x"}`))
+	v, err := c.NewRoute(ParseJSON(t, &faultv3.HTTPFault{},
+		`{"response_rate_limit":{"fixed_limit":{"limit_kbps":1}},"abort_percent_runtime":"x"}`))
 	if err != nil || len(Notes(v)) != 2 {
 		t.Errorf("notes %q, error %v", Notes(v), err)
 	}

@@ -51,7 +51,8 @@ func parseFieldPath(d protoreflect.MessageDescriptor, names string) (path fieldP
 		}
 		f := fieldByName(d, name)
 		if f == nil {
-			return nil, fmt.Errorf("Could not find field %q in the type %q.", name, d.FullName()) //nolint:staticcheck // the client gets it, as from Envoy
+			return nil, fmt.Errorf("Could not find field %q in the type %q.", name,
+				d.FullName()) //nolint:staticcheck // the client gets it, as from Envoy
 		}
 		path = append(path, f)
 	}
@@ -149,7 +150,9 @@ func (c *transcodedCall) applyBindings(m protoreflect.Message) error {
 }
 
 // value reads a text as the value of a field of m, or as an element of it.
-func (c *codec) parseFieldValue(m protoreflect.Message, f protoreflect.FieldDescriptor, text string) (protoreflect.Value, error) {
+func (c *codec) parseFieldValue(
+	m protoreflect.Message, f protoreflect.FieldDescriptor, text string,
+) (protoreflect.Value, error) {
 	switch f.Kind() {
 	case protoreflect.StringKind:
 		return protoreflect.ValueOfString(text), nil

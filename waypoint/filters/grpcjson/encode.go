@@ -37,7 +37,9 @@ var errTooDeep = errors.New("message is nested too deeply")
 
 // encodeLarge converts a request body. If bind is set, the fields that the path
 // or query also set go to m. All other fields are returned in encoded form.
-func (c *transcodedCall) encodeLarge(body []byte, m proto.Message, bind bool, memory *filter.Reservation) ([]byte, error) {
+func (c *transcodedCall) encodeLarge(
+	body []byte, m proto.Message, bind bool, memory *filter.Reservation,
+) ([]byte, error) {
 	switch body = bytes.TrimSpace(body); {
 	case len(body) == 0:
 		return nil, nil
@@ -150,7 +152,8 @@ func (e *encoder) encodeNested(number protowire.Number, fill func() error) error
 		return err
 	}
 	e.depth--
-	e.out = slices.Insert(e.out, start, binary.AppendUvarint(nil, uint64(len(e.out)-start))...) //nolint:gosec // A length.
+	e.out = slices.Insert(e.out, start,
+		binary.AppendUvarint(nil, uint64(len(e.out)-start))...) //nolint:gosec // A length.
 	return nil
 }
 

@@ -23,7 +23,8 @@ func appendFlatObject(out []byte, f protoreflect.FieldDescriptor, text []byte) (
 	for member := range jsonElements(text) {
 		name, value := splitMember(member)
 		field := fieldByName(f.Message(), string(name[1:len(name)-1]))
-		if field == nil || field.Index() >= 64 || seen&(1<<field.Index()) != 0 || field.IsList() || field.ContainingOneof() != nil {
+		if field == nil || field.Index() >= 64 || seen&(1<<field.Index()) != 0 || field.IsList() ||
+			field.ContainingOneof() != nil {
 			return out, false
 		}
 		seen |= 1 << field.Index()

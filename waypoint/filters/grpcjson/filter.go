@@ -66,7 +66,8 @@ func compile(c *transcoderv3.GrpcJsonTranscoder) (*transcoder, error) {
 		return t, nil
 	}
 	if c.GetProtoDescriptor() != "" {
-		return nil, errors.New("proto_descriptor: reading a file is not supported; put its content in proto_descriptor_bin")
+		return nil, errors.New(
+			"proto_descriptor: reading a file is not supported; put its content in proto_descriptor_bin")
 	}
 	set := &descriptorpb.FileDescriptorSet{}
 	if err := proto.Unmarshal(c.GetProtoDescriptorBin(), set); err != nil {
@@ -104,7 +105,8 @@ type transcodedCall struct {
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	t := filter.PerRouteOr(x, f.Name(), f.transcoder)
-	if len(t.options.GetServices()) == 0 || x.Request.Path == "" || x.Request.Upgrade != "" || message.IsGRPC(x.Request.Fields.Value(header.ContentType)) {
+	if len(t.options.GetServices()) == 0 || x.Request.Path == "" || x.Request.Upgrade != "" ||
+		message.IsGRPC(x.Request.Fields.Value(header.ContentType)) {
 		return filter.Continue
 	}
 	c, rejection := t.matchRequest(x.Request)

@@ -25,9 +25,11 @@ import (
 // descriptors have the service a.Shop. Each of its methods gives what it takes, so that a call can be its own answer.
 func shopDescriptors(t testing.TB) []byte {
 	t.Helper()
-	body := ParseJSON(t, &descriptorpb.FileDescriptorProto{}, `{"name": "b.proto", "package": "google.api", "syntax": "proto3", "messageType": [{"name": "HttpBody", "field": [
+	body := ParseJSON(t, &descriptorpb.FileDescriptorProto{},
+		`{"name": "b.proto", "package": "google.api", "syntax": "proto3", "messageType": [{"name": "HttpBody", "field": [
 		{"name": "content_type", "number": 1, "type": "TYPE_STRING"}, {"name": "data", "number": 2, "type": "TYPE_BYTES"}]}]}`)
-	shop := ParseJSON(t, &descriptorpb.FileDescriptorProto{}, `{"name": "a.proto", "package": "a", "syntax": "proto3", "dependency": ["b.proto", "google/protobuf/duration.proto"],
+	shop := ParseJSON(t, &descriptorpb.FileDescriptorProto{},
+		`{"name": "a.proto", "package": "a", "syntax": "proto3", "dependency": ["b.proto", "google/protobuf/duration.proto"],
 		"enumType": [{"name": "Size", "value": [{"name": "SMALL", "number": 0}, {"name": "VERY_LARGE", "number": 1}]}],
 		"messageType": [{"name": "Item", "field": [
 			{"name": "id", "number": 1, "type": "TYPE_STRING"}, {"name": "how_many", "number": 2, "type": "TYPE_INT32"},
@@ -36,15 +38,20 @@ func shopDescriptors(t testing.TB) []byte {
 			{"name": "lasts", "number": 7, "type": "TYPE_MESSAGE", "typeName": ".google.protobuf.Duration"}]}],
 		"service": [{"name": "Shop"}]}`)
 	for _, m := range [][2]string{
-		{"Get", `{"get": "/items/{id}"}`}, {"Latest", `{"get": "/items/latest"}`}, {"Put", `{"put": "/items/{id}", "body": "*"}`},
-		{"Undo", `{"post": "/items/{id}:undo", "body": "inside"}`}, {"File", `{"get": "/{id=files/**}/meta"}`}, {"Plain", ""}, {"PlainToo", ""},
-		{"Raw", `{"post": "/raw", "body": "*"}`}, {"RawStream", `{"post": "/raws", "body": "*"}`}, {"Stream", `{"post": "/talk/{id}", "body": "*"}`},
+		{"Get", `{"get": "/items/{id}"}`}, {"Latest", `{"get": "/items/latest"}`},
+		{"Put", `{"put": "/items/{id}", "body": "*"}`},
+		{"Undo", `{"post": "/items/{id}:undo", "body": "inside"}`}, {"File", `{"get": "/{id=files/**}/meta"}`},
+		{"Plain", ""}, {"PlainToo", ""},
+		{"Raw", `{"post": "/raw", "body": "*"}`}, {"RawStream", `{"post": "/raws", "body": "*"}`},
+		{"Stream", `{"post": "/talk/{id}", "body": "*"}`},
 	} {
 		kind, streams := ".a.Item", strings.HasSuffix(m[0], "Stream")
 		if strings.HasPrefix(m[0], "Raw") {
 			kind = ".google.api.HttpBody"
 		}
-		d := &descriptorpb.MethodDescriptorProto{Name: &m[0], InputType: &kind, OutputType: &kind, ClientStreaming: &streams, ServerStreaming: &streams}
+		d := &descriptorpb.MethodDescriptorProto{
+			Name: &m[0], InputType: &kind, OutputType: &kind, ClientStreaming: &streams, ServerStreaming: &streams,
+		}
 		if m[1] != "" {
 			d.Options = &descriptorpb.MethodOptions{}
 			proto.SetExtension(d.Options, annotations.E_Http, ParseJSON(t, &annotations.HttpRule{}, m[1]))
@@ -64,7 +71,8 @@ func shopDescriptors(t testing.TB) []byte {
 func shopFilter(t testing.TB, options string) filter.HTTP {
 	t.Helper()
 	c := ParseJSON(t, &transcoderv3.GrpcJsonTranscoder{}, "{"+options+"}")
-	c.Services, c.DescriptorSet = []string{"a.Shop"}, &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: shopDescriptors(t)}
+	c.Services, c.DescriptorSet = []string{"a.Shop"},
+		&transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: shopDescriptors(t)}
 	return MustCompile(t, HTTP(), "a", c)
 }
 
@@ -131,7 +139,10 @@ func TestRequestTranscoding(t *testing.T) {
 	for _, c := range []struct{ options, request, want string }{
 		{"", "GET /items/a%2Fb:c/", `Get {"id":"a/b:c"}`},
 		{"", "GET /items/latest", `Latest {}`},
-		{"", "GET /items/a?howMany=2&tags=x+y&tags=%zz&inside.new=true&lasts=1.5s&size=1&flag", `Get {"id":"a","howMany":2,"size":"VERY_LARGE","tags":["x+y","%zz"],"inside":{"new":true},"lasts":"1.500s"}`},
+		{
+			"", "GET /items/a?howMany=2&tags=x+y&tags=%zz&inside.new=true&lasts=1.5s&size=1&flag",
+			`Get {"id":"a","howMany":2,"size":"VERY_LARGE","tags":["x+y","%zz"],"inside":{"new":true},"lasts":"1.500s"}`,
+		},
 		{`"query_param_unescape_plus": true`, "GET /items/a?tags=x+y%2B", `Get {"id":"a","tags":["x y+"]}`},
 		{"", "GET /items/a?id=b", `Get {"id":"a"}`},
 		{"", "GET /items/a?how_many=x", "400"},
@@ -143,14 +154,23 @@ func TestRequestTranscoding(t *testing.T) {
 		{strict, "OPTIONS /items/a", "404"},
 		{`"match_unregistered_custom_verb": true`, "GET /items/a:c", "passes"},
 		{"", "GET /files/a%2Fb/c%3F%20/meta", `File {"id":"files/a%2Fb/c%3F "}`},
-		{`"url_unescape_spec": "ALL_CHARACTERS_EXCEPT_SLASH"`, "GET /files/a%2Fb/c%3F/meta", `File {"id":"files/a%2Fb/c?"}`},
-		{"", `PUT /items/a?how_many=1 {"id": "b", "how_many": 2, "tags": "<", "new": "true", "other": 1}`, `Put {"id":"a","howMany":2,"tags":["\u003c"],"new":true}`},
+		{
+			`"url_unescape_spec": "ALL_CHARACTERS_EXCEPT_SLASH"`, "GET /files/a%2Fb/c%3F/meta",
+			`File {"id":"files/a%2Fb/c?"}`,
+		},
+		{
+			"", `PUT /items/a?how_many=1 {"id": "b", "how_many": 2, "tags": "<", "new": "true", "other": 1}`,
+			`Put {"id":"a","howMany":2,"tags":["\u003c"],"new":true}`,
+		},
 		{strict, `PUT /items/a {"id": "b"}`, "400"},
 		{strict, `PUT /items/a {"id": "a"}`, `Put {"id":"a"}`},
 		{"", `PUT /items/a {"id":`, "400"},
 		{"", `PUT /items/a {} {}`, "400"},
 		{"", `PUT /items/a {"size": "very-large"}`, "400"},
-		{`"case_insensitive_enum_parsing": true`, `PUT /items/a {"inside": {"size": "very-large"}}`, `Put {"id":"a","inside":{"size":"VERY_LARGE"}}`},
+		{
+			`"case_insensitive_enum_parsing": true`, `PUT /items/a {"inside": {"size": "very-large"}}`,
+			`Put {"id":"a","inside":{"size":"VERY_LARGE"}}`,
+		},
 		{`"max_request_body_size": 5`, `PUT /items/a {"id": "b"}`, "413"},
 		{`"max_response_body_size": 5`, "GET /items/a", "Get 500"},
 		{"", `POST /items/a:undo {"id": "b"}`, `Undo {"id":"a","inside":{"id":"b"}}`},
@@ -176,7 +196,9 @@ func TestRequestTranscoding(t *testing.T) {
 func TestResponseTranscoding(t *testing.T) {
 	const convert = `"convert_grpc_status": true`
 	missing := []string{"grpc-status", "5", "grpc-message", "no%20item"}
-	detailed := []string{"grpc-status", "5", statusDetailsHeader, base64.RawStdEncoding.EncodeToString([]byte("\x08\x05\x12\x01x"))}
+	detailed := []string{
+		"grpc-status", "5", statusDetailsHeader, base64.RawStdEncoding.EncodeToString([]byte("\x08\x05\x12\x01x")),
+	}
 	for _, c := range []struct {
 		options, path string
 		body          []byte
@@ -205,12 +227,16 @@ func TestResponseTranscoding(t *testing.T) {
 
 // Whatever a client sends, nothing panics, and what the service gets of it is a message.
 func FuzzCall(f *testing.F) {
-	for _, seed := range []string{"GET /items/a?inside.inside.tags=%2&lasts=1s", `PUT /items/a {"inside": {"size": 1}}`, `POST /talk/a [{"id": "\""}, {}]`, "GET /files/a/meta"} {
+	for _, seed := range []string{
+		"GET /items/a?inside.inside.tags=%2&lasts=1s", `PUT /items/a {"inside": {"size": 1}}`,
+		`POST /talk/a [{"id": "\""}, {}]`, "GET /files/a/meta",
+	} {
 		f.Add(seed)
 	}
 	transcoder := shopFilter(f, "")
 	f.Fuzz(func(t *testing.T, request string) {
-		if got := callEchoService(transcoder, request); strings.HasSuffix(got, " cut off") && !strings.HasPrefix(got, "Raw") {
+		if got := callEchoService(transcoder, request); strings.HasSuffix(got, " cut off") &&
+			!strings.HasPrefix(got, "Raw") {
 			t.Error(got)
 		}
 	})
@@ -227,9 +253,18 @@ func TestInvalidTemplatesAreRejected(t *testing.T) {
 func TestConfigErrorsAndNotes(t *testing.T) {
 	good := shopDescriptors(t)
 	for want, c := range map[string]*transcoderv3.GrpcJsonTranscoder{
-		"reading a file is not supported": {Services: []string{"a.Shop"}, DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptor{ProtoDescriptor: "/a"}},
-		`"a.Other"`:                       {Services: []string{"a.Other"}, DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: good}},
-		"proto_descriptor_bin":            {Services: []string{"a.Shop"}, DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: good[1:]}},
+		"reading a file is not supported": {
+			Services:      []string{"a.Shop"},
+			DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptor{ProtoDescriptor: "/a"},
+		},
+		`"a.Other"`: {
+			Services:      []string{"a.Other"},
+			DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: good},
+		},
+		"proto_descriptor_bin": {
+			Services:      []string{"a.Shop"},
+			DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: good[1:]},
+		},
 	} {
 		if _, err := HTTP().New("a", c); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want a word about %s", err, want)

@@ -42,9 +42,11 @@ func newCodec(c *transcoderv3.GrpcJsonTranscoder, files *protoregistry.Files) co
 	return codec{
 		unmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true, Resolver: types, RecursionLimit: maxDepth},
 		marshalOptions: protojson.MarshalOptions{
-			UseProtoNames: p.GetPreserveProtoFieldNames(), UseEnumNumbers: p.GetAlwaysPrintEnumsAsInts(), EmitDefaultValues: p.GetAlwaysPrintPrimitiveFields(), Resolver: types,
+			UseProtoNames: p.GetPreserveProtoFieldNames(), UseEnumNumbers: p.GetAlwaysPrintEnumsAsInts(),
+			EmitDefaultValues: p.GetAlwaysPrintPrimitiveFields(), Resolver: types,
 		},
-		addWhitespace: p.GetAddWhitespace(), caseInsensitiveEnums: c.GetCaseInsensitiveEnumParsing(), partSize: defaultPartSize,
+		addWhitespace: p.GetAddWhitespace(), caseInsensitiveEnums: c.GetCaseInsensitiveEnumParsing(),
+		partSize: defaultPartSize,
 	}
 }
 
@@ -69,7 +71,8 @@ func (c *codec) formatJSON(text []byte) (_ []byte, err error) {
 	if !bytes.ContainsAny(out.Bytes(), "<>") {
 		return out.Bytes(), err
 	}
-	return bytes.ReplaceAll(bytes.ReplaceAll(out.Bytes(), []byte("<"), []byte(`\u003c`)), []byte(">"), []byte(`\u003e`)), err
+	return bytes.ReplaceAll(bytes.ReplaceAll(out.Bytes(), []byte("<"), []byte(`\u003c`)), []byte(">"),
+		[]byte(`\u003e`)), err
 }
 
 // parse reads JSON into a field of m; without one, into m.

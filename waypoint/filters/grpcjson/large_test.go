@@ -54,7 +54,8 @@ func newTreeCall(t *testing.T, options, query string, partSize int) *transcodedC
 	if err != nil {
 		t.Fatal(err)
 	}
-	config := ParseJSON(t, &transcoderv3.GrpcJsonTranscoder{}, `{"auto_mapping": true, "services": ["a.Forest"]`+options+`}`)
+	config := ParseJSON(t, &transcoderv3.GrpcJsonTranscoder{},
+		`{"auto_mapping": true, "services": ["a.Forest"]`+options+`}`)
 	config.DescriptorSet = &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: set}
 	transcoder, err := compile(config)
 	if err != nil {
@@ -96,7 +97,8 @@ func (g jsonGenerator) randomTree(depth int) string {
 	}
 	numbers := func(int) string { return fmt.Sprintf("%d,%d,-1", g.Int32()>>g.IntN(31), g.Int32()) }
 	members := []string{
-		fmt.Sprintf(`"id": %d`, g.IntN(3)), `"longText": ` + g.randomString(), `"unknown": ` + g.randomValue(2), `"extra": ` + g.randomValue(3),
+		fmt.Sprintf(`"id": %d`, g.IntN(3)), `"longText": ` + g.randomString(), `"unknown": ` + g.randomValue(2),
+		`"extra": ` + g.randomValue(3),
 		`"numbers": ` + g.join("[", "]", numbers), `"weights": ` + g.join("[", "]", numbers),
 		`"tags": ` + g.join("[", "]", func(int) string { return g.randomString() }),
 		`"notes": ` + g.join("{", "}", func(i int) string { return fmt.Sprintf(`"n%d": %s`, i, g.randomString()) }),
@@ -104,7 +106,9 @@ func (g jsonGenerator) randomTree(depth int) string {
 	if depth > 0 {
 		members = append(members,
 			`"children": `+g.join("[", "]", func(int) string { return g.randomTree(depth - 1) }),
-			`"index": `+g.join("{", "}", func(i int) string { return fmt.Sprintf(`"%d": %s`, i, g.randomTree(depth-1)) }),
+			`"index": `+g.join("{", "}", func(i int) string {
+				return fmt.Sprintf(`"%d": %s`, i, g.randomTree(depth-1))
+			}),
 			[]string{`"left": ` + g.randomTree(depth-1), `"leaf": "true"`}[g.IntN(2)])
 	}
 	g.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
@@ -139,7 +143,8 @@ func TestConversionInParts(t *testing.T) {
 			if err := proto.Unmarshal(frame[frameHeaderLen:], messages[i]); err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
-			if texts[i], _, err = c.decodeFrame(frame, unlimitedReservation()); err != nil || json.Unmarshal(texts[i], &values[i]) != nil {
+			if texts[i], _, err = c.decodeFrame(frame, unlimitedReservation()); err != nil ||
+				json.Unmarshal(texts[i], &values[i]) != nil {
 				t.Fatalf("seed %d: %v in %s", seed, err, texts[i])
 			}
 		}
@@ -155,7 +160,8 @@ func TestConversionInParts(t *testing.T) {
 func TestInvalidLargeBody(t *testing.T) {
 	c := newTreeCall(t, "", "", 8)
 	for _, body := range []string{
-		`{"id": 1, "longText": "a"`, `{"id": 1} {"id": 2}`, `{"id": "not a number"}`, `{"longText": "a", "long_text": "b"}`,
+		`{"id": 1, "longText": "a"`, `{"id": 1} {"id": 2}`, `{"id": "not a number"}`,
+		`{"longText": "a", "long_text": "b"}`,
 		`{"left": {"id": 1234567}, "leaf": true}`, `{"children": [{"id": 1}, "not a message"]}`, `["not an object"]`,
 		`{"index": {"not a number": {"id": 1234567}}}`, "{\"longText\": \"\xff\"}", `{"tags": [["not a string"]]}`,
 		strings.Repeat(`{"left":`, 1000) + "{}" + strings.Repeat("}", 1000),

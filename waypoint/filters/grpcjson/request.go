@@ -26,7 +26,8 @@ func (t *transcoder) matchRequest(h *message.Head) (*transcodedCall, *filter.Rep
 	r, segments := t.rules.find(h.Method, path, t.options.GetMatchUnregisteredCustomVerb())
 	if r == nil {
 		if strict.GetRejectUnknownMethod() {
-			return nil, rejectionReply(http.StatusNotFound, "early_grpc_json_transcode_failure{NOT_FOUND}", "Could not resolve "+path+" to a method.")
+			return nil, rejectionReply(http.StatusNotFound, "early_grpc_json_transcode_failure{NOT_FOUND}",
+				"Could not resolve "+path+" to a method.")
 		}
 		return nil, nil
 	}
@@ -35,7 +36,8 @@ func (t *transcoder) matchRequest(h *message.Head) (*transcodedCall, *filter.Rep
 	case err == nil:
 		return &transcodedCall{transcoder: t, httpRule: r, bindings: bindings}, nil
 	case strict.GetRejectUnknownQueryParameters():
-		return nil, rejectionReply(http.StatusBadRequest, "early_grpc_json_transcode_failure{INVALID_ARGUMENT}", err.Error())
+		return nil, rejectionReply(http.StatusBadRequest,
+			"early_grpc_json_transcode_failure{INVALID_ARGUMENT}", err.Error())
 	}
 	return nil, nil
 }
@@ -57,7 +59,8 @@ func noMemoryReply() *filter.Reply {
 }
 
 func requestTooLargeReply() *filter.Reply {
-	return rejectionReply(http.StatusRequestEntityTooLarge, "grpc_json_transcode_failure{request_buffer_size_limit_reached}",
+	return rejectionReply(http.StatusRequestEntityTooLarge,
+		"grpc_json_transcode_failure{request_buffer_size_limit_reached}",
 		"Request rejected because the transcoder's internal buffer size exceeds the configured limit.")
 }
 
@@ -99,7 +102,9 @@ func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
 const frameHeaderLen = 5
 
 // appendMessage appends the frame of the message that a body is. Path and query are for the first one of a call.
-func (c *transcodedCall) appendMessage(out, body []byte, contentType string, first bool, memory *filter.Reservation) ([]byte, error) {
+func (c *transcodedCall) appendMessage(
+	out, body []byte, contentType string, first bool, memory *filter.Reservation,
+) ([]byte, error) {
 	m := dynamicpb.NewMessage(c.method.Input())
 	// large holds the encoded fields of a large body that are not in m.
 	var large []byte

@@ -104,15 +104,20 @@ func setResponseBody(x *filter.Exchange, b []byte) {
 
 func responseTooLargeReply() filter.Reply {
 	const text = "Response not transcoded because the transcoder's internal buffer size exceeds the configured limit."
-	return filter.Reply{Status: http.StatusInternalServerError, Body: text, Details: "grpc_json_transcode_failure{response_buffer_size_limit_reached}", Cause: failures.FilterFailed, Reason: "the gRPC-JSON transcoder: " + text}
+	return filter.Reply{
+		Status: http.StatusInternalServerError, Body: text,
+		Details: "grpc_json_transcode_failure{response_buffer_size_limit_reached}", Cause: failures.FilterFailed,
+		Reason: "the gRPC-JSON transcoder: " + text,
+	}
 }
 
 func decodeErrorReply(err error) filter.Reply {
 	if errors.Is(err, filter.ErrNoMemory) {
 		return *noMemoryReply()
 	}
-	return filter.Reply{Status: http.StatusBadGateway, Body: "failed to decode the upstream gRPC message", Details: "grpc_json_transcode_failure{INTERNAL}",
-		Cause: failures.FilterFailed, Reason: "failed to convert the upstream gRPC message to JSON: " + err.Error()}
+	return filter.Reply{Status: http.StatusBadGateway, Body: "failed to decode the upstream gRPC message",
+		Details: "grpc_json_transcode_failure{INTERNAL}",
+		Cause:   failures.FilterFailed, Reason: "failed to convert the upstream gRPC message to JSON: " + err.Error()}
 }
 
 var (
@@ -174,7 +179,8 @@ func (c *transcodedCall) convertStatusToBody(x *filter.Exchange, f *header.Field
 	}
 	s := &statuspb.Status{}
 	details, _ := f.Get(statusDetailsHeader)
-	if b, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(details, "=")); err != nil || len(b) == 0 || proto.Unmarshal(b, s) != nil {
+	if b, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(details, "=")); err != nil || len(b) == 0 ||
+		proto.Unmarshal(b, s) != nil {
 		s = &statuspb.Status{Code: int32(code), Message: unescape(f.Value(header.GRPCMessage), "")}
 	}
 	text, err := c.formatMessage(s)

@@ -69,7 +69,8 @@ func (rs *ruleSet) add(m protoreflect.MethodDescriptor, path string, annotation 
 		if r.requestBodyField, r.rawRequest, err = resolveBodyField(m.Input(), annotation.GetBody()); err != nil {
 			return fmt.Errorf("body: %w", err)
 		}
-		if r.responseBodyField, r.rawResponse, err = resolveBodyField(m.Output(), annotation.GetResponseBody()); err != nil {
+		if r.responseBodyField, r.rawResponse, err = resolveBodyField(m.Output(),
+			annotation.GetResponseBody()); err != nil {
 			return fmt.Errorf("response_body: %w", err)
 		}
 		if len(r.responseBodyField) > 0 && !isSingularMessage(r.responseBodyField.last()) {
@@ -114,7 +115,8 @@ func resolveBodyField(d protoreflect.MessageDescriptor, name string) (path field
 		f := d.Fields().ByName(name)
 		return f != nil && f.Kind() == k && !f.IsList()
 	}
-	return path, d.FullName() == "google.api.HttpBody" && is(httpBodyTypeField, protoreflect.StringKind) && is(httpBodyDataField, protoreflect.BytesKind), nil
+	return path, d.FullName() == "google.api.HttpBody" && is(httpBodyTypeField, protoreflect.StringKind) &&
+		is(httpBodyDataField, protoreflect.BytesKind), nil
 }
 
 // The fields of a google.api.HttpBody.
@@ -126,7 +128,8 @@ const (
 // find returns the rule for a path without its query, and the path's segments. anyVerb: a colon in the last one begins a verb even if no rule has that.
 func (rs *ruleSet) find(method, path string, anyVerb bool) (*httpRule, []string) {
 	verb := ""
-	if i := strings.LastIndexByte(path, ':'); i > strings.LastIndexByte(path, '/') && i+1 < len(path) && (anyVerb || rs.verbs[path[i+1:]]) {
+	if i := strings.LastIndexByte(path, ':'); i > strings.LastIndexByte(path, '/') && i+1 < len(path) &&
+		(anyVerb || rs.verbs[path[i+1:]]) {
 		path, verb = path[:i], path[i+1:]
 	}
 	segments := strings.Split(strings.TrimRight(path, "/"), "/")[1:]

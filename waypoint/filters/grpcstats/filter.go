@@ -79,7 +79,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 
 // Response counts only what is gRPC: the answer may be an error page of a server in between.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.Local(f).(*callState); ok && strings.HasPrefix(x.Response.Fields.Value(header.ContentType), "application/grpc") {
+	if c, ok := x.Local(f).(*callState); ok &&
+		strings.HasPrefix(x.Response.Fields.Value(header.ContentType), "application/grpc") {
 		x.AddBodyFilter(&c.response)
 	}
 }

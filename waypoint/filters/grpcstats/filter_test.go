@@ -18,7 +18,8 @@ import (
 
 func compile(t *testing.T, config string) filter.HTTP {
 	t.Helper()
-	return MustCompile(t, grpcstats.HTTP(), "envoy.filters.http.grpc_stats", ParseJSON(t, &grpcstatsv3.FilterConfig{}, config))
+	return MustCompile(t, grpcstats.HTTP(), "envoy.filters.http.grpc_stats",
+		ParseJSON(t, &grpcstatsv3.FilterConfig{}, config))
 }
 
 // messages are gRPC frames of the given sizes.

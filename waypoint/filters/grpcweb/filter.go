@@ -28,7 +28,9 @@ import (
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.NewCompiler(func(name filter.Named, _ *grpcwebv3.GrpcWeb) (filter.HTTP, error) { return &httpFilter{name}, nil })
+	return filter.NewCompiler(func(name filter.Named, _ *grpcwebv3.GrpcWeb) (filter.HTTP, error) {
+		return &httpFilter{name}, nil
+	})
 }
 
 const (
@@ -94,7 +96,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	if !x.HasBody() {
 		return // the head has the status, if there is one
 	}
-	if web, text := classifyContentType(contentType); x.Response.Status == http.StatusOK && (message.IsGRPC(contentType) || web && !text) {
+	if web, text := classifyContentType(contentType); x.Response.Status == http.StatusOK &&
+		(message.IsGRPC(contentType) || web && !text) {
 		x.AddBodyFilter(&responseEncoder{useBase64: a.useBase64})
 		return
 	}
@@ -110,8 +113,9 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 
 // refuse is the answer to a request whose body is no base64.
 func invalidBase64Reply(details string) error {
-	return &filter.Reply{Status: http.StatusBadRequest, Body: "Bad gRPC-web request, invalid base64 data.", Details: details,
-		Cause: failures.BadRequest, Reason: "the request body is not valid base64"}
+	return &filter.Reply{Status: http.StatusBadRequest, Body: "Bad gRPC-web request, invalid base64 data.",
+		Details: details,
+		Cause:   failures.BadRequest, Reason: "the request body is not valid base64"}
 }
 
 // nothing is a body that nobody gets.

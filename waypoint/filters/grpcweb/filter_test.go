@@ -39,16 +39,25 @@ func runResponse(f filter.HTTP, x *filter.Exchange, status int, contentType stri
 func TestTranslatesRequestAndResponse(t *testing.T) {
 	trailer := "\x80\x00\x00\x00\x22grpc-status:0\r\ngrpc-message:fine\r\n"
 	for contentType, body := range map[string]struct{ sent, want string }{
-		"application/grpc-web+proto":      {firstFrame + emptyFrame, firstFrame + emptyFrame + trailer},
-		"application/grpc-web-text":       {encodeBase64(firstFrame) + encodeBase64(emptyFrame), encodeBase64(firstFrame) + encodeBase64(emptyFrame) + encodeBase64(trailer)},
-		"application/grpc-web-text+proto": {encodeBase64(firstFrame + emptyFrame), encodeBase64(firstFrame) + encodeBase64(emptyFrame) + encodeBase64(trailer)},
+		"application/grpc-web+proto": {firstFrame + emptyFrame, firstFrame + emptyFrame + trailer},
+		"application/grpc-web-text": {
+			encodeBase64(firstFrame) + encodeBase64(emptyFrame),
+			encodeBase64(firstFrame) + encodeBase64(emptyFrame) + encodeBase64(trailer),
+		},
+		"application/grpc-web-text+proto": {
+			encodeBase64(firstFrame + emptyFrame),
+			encodeBase64(firstFrame) + encodeBase64(emptyFrame) + encodeBase64(trailer),
+		},
 	} {
 		for _, n := range []int{1, 3, 7, 100} {
 			f, x := startCall(t, contentType)
 			if got, _ := RunBodyFilters(x, nil, splitChunks(body.sent, n)...); got != firstFrame+emptyFrame {
 				t.Errorf("%s in pieces of %d: the endpoint gets %q", contentType, n, got)
 			}
-			for name, want := range map[string]string{"content-type": "application/grpc", "te": "trailers", "grpc-accept-encoding": "identity", "content-length": ""} {
+			for name, want := range map[string]string{
+				"content-type": "application/grpc", "te": "trailers", "grpc-accept-encoding": "identity",
+				"content-length": "",
+			} {
 				if got, _ := x.Request.Get(name); got != want {
 					t.Errorf("%s: the endpoint gets %s %q", contentType, name, got)
 				}
@@ -61,7 +70,8 @@ func TestTranslatesRequestAndResponse(t *testing.T) {
 			if got != body.want || err != nil || trailers.Len() > 0 {
 				t.Errorf("%s in pieces of %d: the client gets\n%q, want\n%q (%v)", contentType, n, got, body.want, err)
 			}
-			if got, _ := h.Get("content-type"); strings.Contains(got, "text") != strings.Contains(contentType, "text") || !strings.HasSuffix(got, "+proto") {
+			if got, _ := h.Get("content-type"); strings.Contains(got,
+				"text") != strings.Contains(contentType, "text") || !strings.HasSuffix(got, "+proto") {
 				t.Errorf("%s: the answer is %s", contentType, got)
 			}
 			x.ResetLocals()
@@ -77,7 +87,10 @@ func splitChunks(s string, n int) (chunks []string) {
 }
 
 func TestInvalidBase64IsRejected(t *testing.T) {
-	for body, want := range map[string]string{"AAA": "grpc_base_64_decode_failed_bad_size", "AAA*": "grpc_base_64_decode_failed", "AB==": "grpc_base_64_decode_failed", "": ""} {
+	for body, want := range map[string]string{
+		"AAA": "grpc_base_64_decode_failed_bad_size", "AAA*": "grpc_base_64_decode_failed",
+		"AB==": "grpc_base_64_decode_failed", "": "",
+	} {
 		_, x := startCall(t, "application/grpc-web-text")
 		_, err := RunBodyFilters(x, nil, body)
 		var r *filter.Reply
@@ -92,7 +105,10 @@ func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 	f, x := startCall(t, "application/grpc-web")
 	CallbacksOf(x).BodyFilters, CallbacksOf(x).Body = nil, []byte("100 % überlastet")
 	h := runResponse(f, x, 503, "text/plain")
-	for name, want := range map[string]string{"grpc-status": "14", "grpc-message": "100 %25 %C3%BCberlastet", "content-length": "0", "content-type": contentTypeBinary} {
+	for name, want := range map[string]string{
+		"grpc-status": "14", "grpc-message": "100 %25 %C3%BCberlastet", "content-length": "0",
+		"content-type": contentTypeBinary,
+	} {
 		if got, _ := h.Get(name); got != want {
 			t.Errorf("%s: %q, want %q", name, got, want)
 		}
@@ -110,7 +126,8 @@ func TestOtherContentTypesPassUnchanged(t *testing.T) {
 	for _, contentType := range []string{"application/grpc", "text/plain", "application/grpc-web+json"} {
 		f, x := startCall(t, contentType)
 		h := runResponse(f, x, 200, "text/plain")
-		if got, _ := x.Request.Get("content-type"); got != contentType || h.Len() != 1 || len(CallbacksOf(x).BodyFilters) > 0 {
+		if got, _ := x.Request.Get("content-type"); got != contentType || h.Len() != 1 ||
+			len(CallbacksOf(x).BodyFilters) > 0 {
 			t.Errorf("%s becomes %s, the answer %v", contentType, got, h.All())
 		}
 		x.ResetLocals()

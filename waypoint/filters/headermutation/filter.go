@@ -44,9 +44,13 @@ func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 	o.Report = nil     // an identity that is silently empty is worse than a chain that is refused
 	out := filter.NewCompiler(func(name filter.Named, c *mutationv3.HeaderMutation) (filter.HTTP, error) {
 		compiled, err := compileMutations(c.GetMutations(), o)
-		return &httpFilter{Named: name, filterMutations: compiled, mostSpecificWins: c.GetMostSpecificHeaderMutationsWins()}, err
+		return &httpFilter{
+			Named: name, filterMutations: compiled, mostSpecificWins: c.GetMostSpecificHeaderMutationsWins(),
+		}, err
 	})
-	return filter.WithPerRoute(out, func(c *mutationv3.HeaderMutationPerRoute) (any, error) { return compileMutations(c.GetMutations(), o) })
+	return filter.WithPerRoute(out, func(c *mutationv3.HeaderMutationPerRoute) (any, error) {
+		return compileMutations(c.GetMutations(), o)
+	})
 }
 
 // mutations are those of the filter, or of one level of the routes.
@@ -106,7 +110,9 @@ func compileMutation(c *rulesv3.HeaderMutation, o format.Options) (mutation, err
 		m.Value, err = format.Compile(text, o)
 		return m, wrapError("append.header", m.Name, err)
 	}
-	names, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{c.GetRemoveOnMatch().GetKeyMatcher()}})
+	names, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{
+		Patterns: []*matcherv3.StringMatcher{c.GetRemoveOnMatch().GetKeyMatcher()},
+	})
 	return mutation{removeMatcher: &names}, wrapError("remove_on_match", "key_matcher", err)
 }
 
@@ -135,7 +141,9 @@ func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 	for i := range steps {
 		m := &steps[i]
 		if m.removeMatcher != nil {
-			h.DelFunc(func(f *header.Field) bool { return m.removeMatcher.Match(f.Name) && !callout.IsFramingHeader(f.Name) })
+			h.DelFunc(func(f *header.Field) bool {
+				return m.removeMatcher.Match(f.Name) && !callout.IsFramingHeader(f.Name)
+			})
 			continue
 		}
 		if m.Value == nil {

@@ -18,7 +18,8 @@ import (
 
 func compile(t *testing.T, mutations string) filter.HTTP {
 	t.Helper()
-	return MustCompile(t, headermutation.HTTP(format.Options{}), "m", ParseJSON(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
+	return MustCompile(t, headermutation.HTTP(format.Options{}), "m",
+		ParseJSON(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
 }
 
 func headerLines(f *header.Fields) (out []string) {
@@ -35,7 +36,9 @@ const xfccMutations = `{"request_mutations":[{"append":{"append_action":"OVERWRI
 func TestXFCCReplacesForgedIdentity(t *testing.T) {
 	f := compile(t, xfccMutations)
 	want := []string{"a: 1", "x-forwarded-client-cert: By=spiffe://cluster.local/ns/shop/sa/waypoint;URI=" + Principal}
-	for _, headers := range [][]string{{"a: 1"}, {"a: 1", "x-forwarded-client-cert: URI=spiffe://forged", "x-forwarded-client-cert: URI=again"}} {
+	for _, headers := range [][]string{
+		{"a: 1"}, {"a: 1", "x-forwarded-client-cert: URI=spiffe://forged", "x-forwarded-client-cert: URI=again"},
+	} {
 		x := New("GET", "/", headers...)
 		if f.Request(x) != filter.Continue {
 			t.Fatal("not continued")
@@ -136,7 +139,8 @@ func TestUnsupportedMutationsAreRejected(t *testing.T) {
 		`{"query_parameter_mutations":[{"remove":"a"}]}`:   "query_parameter_mutations",
 		`{"response_trailers_mutations":[{"remove":"a"}]}`: "response_trailers_mutations",
 	} {
-		_, err := headermutation.HTTP(format.Options{Report: func(string) {}}).New("m", ParseJSON(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
+		_, err := headermutation.HTTP(format.Options{Report: func(string) {}}).New("m",
+			ParseJSON(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s gives error %v, want %q in it", mutations, err, want)
 		}

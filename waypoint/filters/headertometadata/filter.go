@@ -103,7 +103,9 @@ func compileEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, error) {
 	if c == nil {
 		return nil, nil //nolint:nilnil // nothing is written
 	}
-	e := &metadataEntry{key: c.GetKey(), value: c.GetValue(), valueType: c.GetType(), isBase64: c.GetEncode() == configv3.Config_BASE64}
+	e := &metadataEntry{
+		key: c.GetKey(), value: c.GetValue(), valueType: c.GetType(), isBase64: c.GetEncode() == configv3.Config_BASE64,
+	}
 	e.namespace = cmp.Or(c.GetMetadataNamespace(), defaultNamespace)
 	if rewrite := c.GetRegexValueRewrite(); rewrite != nil {
 		if e.value != "" {

@@ -18,26 +18,78 @@ func TestRequestRules(t *testing.T) {
 		want       any    // of key k; nil: nothing
 		removed    bool   // the header does not go on
 	}{
-		{name: "the header's value", rule: `{"header": "X-Version", "on_header_present": {"key": "k"}}`, headers: []string{"x-version: v2"}, want: "v2"},
-		{name: "another value", rule: `{"header": "x-version", "on_header_present": {"key": "k", "value": "new"}}`, headers: []string{"x-version: v2"}, want: "new"},
-		{name: "for subsets", rule: `{"header": "x-version", "on_header_present": {"key": "k", "metadata_namespace": "envoy.lb"}, "remove": true}`, headers: []string{"x-version: v2"},
-			namespace: "envoy.lb", want: "v2", removed: true},
-		{name: "several lines", rule: `{"header": "x-version", "on_header_present": {"key": "k"}}`, headers: []string{"x-version: a", "x-version: b"}, want: "a,b"},
-		{name: "a missing header", rule: `{"header": "x-version", "on_header_missing": {"key": "k", "value": "default"}}`, want: "default"},
-		{name: "… that is there", rule: `{"header": "x-version", "on_header_missing": {"key": "k", "value": "default"}}`, headers: []string{"x-version: v2"}},
-		{name: "a number", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`, headers: []string{"x-version:  2.5"}, want: 2.5},
-		{name: "no number", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`, headers: []string{"x-version: two"}},
-		{name: "base64", rule: `{"header": "x-version", "on_header_present": {"key": "k", "encode": "BASE64"}}`, headers: []string{"x-version: djI="}, want: "v2"},
-		{name: "base64 without padding", rule: `{"header": "x-version", "on_header_present": {"key": "k", "encode": "BASE64"}}`, headers: []string{"x-version: djI"}, want: "v2"},
-		{name: "hexadecimal", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`, headers: []string{"x-version: 0x10"}, want: 16.0},
-		{name: "a number for Go alone", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`, headers: []string{"x-version: 1_0"}},
-		{name: "a backslash", rule: `{"header": ":path", "on_header_present": {"key": "k", "regex_value_rewrite": {"pattern": {"regex": "^(.*)$"}, "substitution": "\\\\1"}}}`, want: `\1`},
-		{name: "a part", rule: `{"header": ":path", "on_header_present": {"key": "k", "regex_value_rewrite": {"pattern": {"regex": "^/([a-z]+)/.*$"}, "substitution": "\\1-$"}}}`, want: "shop-$"},
-		{name: "a cookie", rule: `{"cookie": "group", "on_header_present": {"key": "k"}}`, headers: []string{`cookie: a=b; group="beta"`}, want: "beta"},
-		{name: "a missing cookie", rule: `{"cookie": "group", "on_header_missing": {"key": "k", "value": "all"}}`, headers: []string{"cookie: a=group"}, want: "all"},
+		{
+			name: "the header's value", rule: `{"header": "X-Version", "on_header_present": {"key": "k"}}`,
+			headers: []string{"x-version: v2"}, want: "v2",
+		},
+		{
+			name: "another value", rule: `{"header": "x-version", "on_header_present": {"key": "k", "value": "new"}}`,
+			headers: []string{"x-version: v2"}, want: "new",
+		},
+		{
+			name: "for subsets",
+			rule: `{"header": "x-version", "on_header_present": {"key": "k", "metadata_namespace": "envoy.lb"}, "remove": true}`, headers: []string{"x-version: v2"},
+			namespace: "envoy.lb", want: "v2", removed: true,
+		},
+		{
+			name: "several lines", rule: `{"header": "x-version", "on_header_present": {"key": "k"}}`,
+			headers: []string{"x-version: a", "x-version: b"}, want: "a,b",
+		},
+		{
+			name: "a missing header",
+			rule: `{"header": "x-version", "on_header_missing": {"key": "k", "value": "default"}}`, want: "default",
+		},
+		{
+			name:    "… that is there",
+			rule:    `{"header": "x-version", "on_header_missing": {"key": "k", "value": "default"}}`,
+			headers: []string{"x-version: v2"},
+		},
+		{
+			name: "a number", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`,
+			headers: []string{"x-version:  2.5"}, want: 2.5,
+		},
+		{
+			name: "no number", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`,
+			headers: []string{"x-version: two"},
+		},
+		{
+			name: "base64", rule: `{"header": "x-version", "on_header_present": {"key": "k", "encode": "BASE64"}}`,
+			headers: []string{"x-version: djI="}, want: "v2",
+		},
+		{
+			name:    "base64 without padding",
+			rule:    `{"header": "x-version", "on_header_present": {"key": "k", "encode": "BASE64"}}`,
+			headers: []string{"x-version: djI"}, want: "v2",
+		},
+		{
+			name: "hexadecimal", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`,
+			headers: []string{"x-version: 0x10"}, want: 16.0,
+		},
+		{
+			name:    "a number for Go alone",
+			rule:    `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`,
+			headers: []string{"x-version: 1_0"},
+		},
+		{
+			name: "a backslash",
+			rule: `{"header": ":path", "on_header_present": {"key": "k", "regex_value_rewrite": {"pattern": {"regex": "^(.*)$"}, "substitution": "\\\\1"}}}`, want: `\1`,
+		},
+		{
+			name: "a part",
+			rule: `{"header": ":path", "on_header_present": {"key": "k", "regex_value_rewrite": {"pattern": {"regex": "^/([a-z]+)/.*$"}, "substitution": "\\1-$"}}}`, want: "shop-$",
+		},
+		{
+			name: "a cookie", rule: `{"cookie": "group", "on_header_present": {"key": "k"}}`,
+			headers: []string{`cookie: a=b; group="beta"`}, want: "beta",
+		},
+		{
+			name: "a missing cookie", rule: `{"cookie": "group", "on_header_missing": {"key": "k", "value": "all"}}`,
+			headers: []string{"cookie: a=group"}, want: "all",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f := filtertest.MustCompile(t, HTTP(), "h2m", filtertest.ParseJSON(t, &configv3.Config{}, `{"request_rules": [`+c.rule+`], "response_rules": [`+c.rule+`]}`))
+			f := filtertest.MustCompile(t, HTTP(), "h2m", filtertest.ParseJSON(t, &configv3.Config{},
+				`{"request_rules": [`+c.rule+`], "response_rules": [`+c.rule+`]}`))
 			x := filtertest.New("GET", "/shop/cart", c.headers...)
 			f.Request(x)
 			if c.namespace == "" {
@@ -50,7 +102,8 @@ func TestRequestRules(t *testing.T) {
 			if got != c.want {
 				t.Errorf("got %v, want %v", got, c.want)
 			}
-			if _, present := x.Request.Get("x-version"); present == c.removed && len(c.headers) > 0 && strings.HasPrefix(c.headers[0], "x-version") {
+			if _, present := x.Request.Get("x-version"); present == c.removed && len(c.headers) > 0 &&
+				strings.HasPrefix(c.headers[0], "x-version") {
 				t.Errorf("the header goes on: %v", present)
 			}
 		})
@@ -58,7 +111,8 @@ func TestRequestRules(t *testing.T) {
 }
 
 func TestResponseRules(t *testing.T) {
-	f := filtertest.MustCompile(t, HTTP(), "h2m", filtertest.ParseJSON(t, &configv3.Config{}, `{"response_rules": [{"header": "x-cost", "on_header_present": {"key": "k", "type": "NUMBER"}, "remove": true}]}`))
+	f := filtertest.MustCompile(t, HTTP(), "h2m", filtertest.ParseJSON(t, &configv3.Config{},
+		`{"response_rules": [{"header": "x-cost", "on_header_present": {"key": "k", "type": "NUMBER"}, "remove": true}]}`))
 	x := filtertest.New("GET", "/")
 	f.Request(x)
 	x.Response = &message.Head{Status: 200}
@@ -71,11 +125,14 @@ func TestResponseRules(t *testing.T) {
 
 func TestInvalidRulesAreRejected(t *testing.T) {
 	for _, rules := range []string{
-		`{"header": "a"}`, `{"on_header_present": {"key": "k"}}`, `{"header": "a", "cookie": "b", "on_header_present": {"key": "k"}}`,
-		`{"cookie": "a", "remove": true, "on_header_present": {"key": "k"}}`, `{"header": "a", "on_header_missing": {"key": "k"}}`,
+		`{"header": "a"}`, `{"on_header_present": {"key": "k"}}`,
+		`{"header": "a", "cookie": "b", "on_header_present": {"key": "k"}}`,
+		`{"cookie": "a", "remove": true, "on_header_present": {"key": "k"}}`,
+		`{"header": "a", "on_header_missing": {"key": "k"}}`,
 		`{"header": "a", "on_header_present": {"key": "k", "value": "v", "regex_value_rewrite": {"pattern": {"regex": "a"}, "substitution": ""}}}`,
 	} {
-		if _, err := HTTP().New("h2m", filtertest.ParseJSON(t, &configv3.Config{}, `{"request_rules": [`+rules+`]}`)); err == nil {
+		if _, err := HTTP().New("h2m",
+			filtertest.ParseJSON(t, &configv3.Config{}, `{"request_rules": [`+rules+`]}`)); err == nil {
 			t.Errorf("%s is taken", rules)
 		}
 	}
@@ -87,7 +144,8 @@ func TestRulesOnlyOnRoute(t *testing.T) {
 	if _, err := HTTP().NewRoute(&configv3.Config{}); err == nil {
 		t.Error("a route without rules is taken")
 	}
-	routeConfig, err := HTTP().NewRoute(filtertest.ParseJSON(t, &configv3.Config{}, `{"request_rules": [{"header": "a", "on_header_present": {"key": "k"}}]}`))
+	routeConfig, err := HTTP().NewRoute(filtertest.ParseJSON(t, &configv3.Config{},
+		`{"request_rules": [{"header": "a", "on_header_present": {"key": "k"}}]}`))
 	if err != nil {
 		t.Fatal(err)
 	}

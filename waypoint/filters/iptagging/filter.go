@@ -29,10 +29,12 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 		}
 		base += "ip_tagging."
 		f := &httpFilter{
-			Named: name, requestType: c.GetRequestType(), header: "x-envoy-ip-tags", appendTags: true, noHit: stats.EnvoyCounter(base + "no_hit"), total: stats.EnvoyCounter(base + "total"),
+			Named: name, requestType: c.GetRequestType(), header: "x-envoy-ip-tags", appendTags: true,
+			noHit: stats.EnvoyCounter(base + "no_hit"), total: stats.EnvoyCounter(base + "total"),
 		}
 		if h := c.GetIpTagHeader(); h != nil {
-			f.header, f.appendTags = strings.ToLower(h.GetHeader()), h.GetAction() == tagv3.IPTagging_IpTagHeader_APPEND_IF_EXISTS_OR_ADD
+			f.header, f.appendTags = strings.ToLower(h.GetHeader()),
+				h.GetAction() == tagv3.IPTagging_IpTagHeader_APPEND_IF_EXISTS_OR_ADD
 			if !callout.CanSendHeader(f.header, "") {
 				return nil, fmt.Errorf("ip_tag_header.header: %q cannot be set", f.header)
 			}
@@ -73,7 +75,8 @@ type httpFilter struct {
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	v, _ := x.Request.Get("x-envoy-internal")
-	if f.requestType == tagv3.IPTagging_INTERNAL && v != "true" || f.requestType == tagv3.IPTagging_EXTERNAL && v == "true" {
+	if f.requestType == tagv3.IPTagging_INTERNAL && v != "true" ||
+		f.requestType == tagv3.IPTagging_EXTERNAL && v == "true" {
 		return filter.Continue
 	}
 	client := x.Record.DownstreamRemote.Addr().Unmap()

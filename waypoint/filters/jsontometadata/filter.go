@@ -80,9 +80,11 @@ func compile(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base str
 	}
 	if r := c.GetAllowContentTypesRegex(); r != nil {
 		var err error
-		if s.contentTypeRegex, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{
-			{MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: r}},
-		}}); err != nil {
+		if s.contentTypeRegex, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{
+			Patterns: []*matcherv3.StringMatcher{
+				{MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: r}},
+			},
+		}); err != nil {
 			return nil, fmt.Errorf("allow_content_types_regex: %w", err)
 		}
 	}
@@ -94,7 +96,8 @@ func compile(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base str
 		switch {
 		case compiled.onPresent == nil && compiled.onMissing == nil && compiled.onError == nil:
 			return nil, fmt.Errorf("rules[%d]: on_present, on_missing or on_error is required", i)
-		case compiled.onMissing != nil && compiled.onMissing.GetValue() == nil, compiled.onError != nil && compiled.onError.GetValue() == nil:
+		case compiled.onMissing != nil && compiled.onMissing.GetValue() == nil,
+			compiled.onError != nil && compiled.onError.GetValue() == nil:
 			return nil, fmt.Errorf("rules[%d]: on_missing and on_error require a value", i)
 		}
 		s.rules = append(s.rules, compiled)
@@ -129,7 +132,8 @@ func (s *ruleSet) apply(x *filter.Exchange, h *message.Head) error {
 	w := metadataBatch{target: &x.Metadata}
 	defer w.commit()
 	t := h.Fields.Value(header.ContentType)
-	if t == "" && !s.allowEmptyContentType || t != "" && !slices.Contains(s.contentTypes, t) && !s.contentTypeRegex.Match(t) {
+	if t == "" && !s.allowEmptyContentType ||
+		t != "" && !slices.Contains(s.contentTypes, t) && !s.contentTypeRegex.Match(t) {
 		s.mismatched.Inc()
 		w.addForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.onError })
 		return nil

@@ -13,7 +13,8 @@ import (
 // A token that was seen before costs no memory, and neither does a request without one.
 func TestCachedTokensDoNotAllocate(t *testing.T) {
 	w := newTestEnv(nil)
-	f := w.buildFilter(t, w.providerJSON(t, `,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`), `,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
+	f := w.buildFilter(t, w.providerJSON(t, `,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`),
+		`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
 	for _, lines := range [][]string{nil, {bearerHeader(w.sign(t, "RS256", `{"iss":"me","sub":"joe"}`))}} {
 		x := New("GET", "/", lines...)
 		sent := &message.Head{}

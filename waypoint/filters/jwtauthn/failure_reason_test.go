@@ -13,7 +13,9 @@ import (
 // What the log of failures says of a refused token: why, what the token says of itself, and that its keys could not be fetched where that is the cause.
 func TestFailureReason(t *testing.T) {
 	const unfetched = "istiod could not fetch the JWKS"
-	me := &registeredClaims{issuer: "me", audiences: []string{"a", "b", "c", "d"}, notBefore: 1600000000, expiresAt: 1600000001}
+	me := &registeredClaims{
+		issuer: "me", audiences: []string{"a", "b", "c", "d"}, notBefore: 1600000000, expiresAt: 1600000001,
+	}
 	for _, tt := range []struct {
 		status    verifyStatus
 		about     *registeredClaims
@@ -24,7 +26,10 @@ func TestFailureReason(t *testing.T) {
 		{statusNotYetValid, me, "", `Jwt not yet valid, valid from 2020-09-13 12:26:40 UTC; issuer "me"`},
 		{statusWrongAudience, me, "", `Audiences in Jwt are not allowed: "a,b,c"; issuer "me"`},
 		{statusWrongAudience, &registeredClaims{audiences: []string{"a"}}, "", `Audiences in Jwt are not allowed: "a"`},
-		{statusUnknownIssuer, &registeredClaims{issuer: strings.Repeat("i", 101)}, "", `Jwt issuer is not configured; issuer "` + strings.Repeat("i", 100) + `"`},
+		{
+			statusUnknownIssuer, &registeredClaims{issuer: strings.Repeat("i", 101)}, "",
+			`Jwt issuer is not configured; issuer "` + strings.Repeat("i", 100) + `"`,
+		},
 		{statusMissing, nil, "", `Jwt is missing`},
 		{statusVerificationFailed, me, "", `Jwt verification fails; issuer "me"`},
 		{statusVerificationFailed, me, unfetched, `keys: istiod could not fetch the JWKS; issuer "me"`},
@@ -47,16 +52,19 @@ func TestFailureReason(t *testing.T) {
 // Keys that istiod could not fetch are told at the start, and with each token that they refuse.
 func TestPlaceholderKeyIsReported(t *testing.T) {
 	w := newTestEnv(nil)
-	keys := `{\"keys\":[{\"e\":\"AQAB\",\"kty\":\"RSA\",\"n\":\"` + base64.RawURLEncoding.EncodeToString([]byte(placeholderModulusPrefix+"https://keys.example")) + `\"}]}`
+	keys := `{\"keys\":[{\"e\":\"AQAB\",\"kty\":\"RSA\",\"n\":\"` +
+		base64.RawURLEncoding.EncodeToString([]byte(placeholderModulusPrefix+"https://keys.example")) + `\"}]}`
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"`+keys+`"}}`, "")
-	if n := Notes(f); len(n) != 1 || !strings.Contains(n[0], `local_jwks: all tokens from issuer "me" will be rejected: istiod could not fetch the JWKS`) {
+	if n := Notes(f); len(n) != 1 || !strings.Contains(n[0],
+		`local_jwks: all tokens from issuer "me" will be rejected: istiod could not fetch the JWKS`) {
 		t.Errorf("notes %q", n)
 	}
 	x := New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))
 	if f.Request(x) != filter.Stop {
 		t.Fatal("it passes")
 	}
-	if r := x.TakeReply(); r.Cause != failures.TokenKeysMissing || r.Reason != `istiod could not fetch the JWKS from https://keys.example; issuer "me"` {
+	if r := x.TakeReply(); r.Cause != failures.TokenKeysMissing ||
+		r.Reason != `istiod could not fetch the JWKS from https://keys.example; issuer "me"` {
 		t.Errorf("%v, %s", r.Cause, r.Reason)
 	}
 }

@@ -45,7 +45,9 @@ type fetchSimulation struct {
 func runFetchSimulation(t *testing.T, test func(*testing.T, *fetchSimulation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &fetchSimulation{testEnv: &testEnv{testIssuer: sharedTestIssuer(), stats: metrics.NewStats()}, startTime: time.Now()}
+		s := &fetchSimulation{
+			testEnv: &testEnv{testIssuer: sharedTestIssuer(), stats: metrics.NewStats()}, startTime: time.Now(),
+		}
 		s.clusters = cluster.NewManager(cluster.Options{Dialer: s})
 		defer s.clusters.Close()
 		s.Compiler = HTTP(deps.Deps{Stats: s.stats, Clusters: s.clusters, Services: &s.services})
@@ -60,8 +62,15 @@ func runFetchSimulation(t *testing.T, test func(*testing.T, *fetchSimulation)) {
 func (s *fetchSimulation) pushCluster(name string) {
 	const at, many = "127.0.0.1:1", 1 << 30
 	s.clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{name: {
-		Name: name, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
-		Endpoints: []*compiled.Endpoint{{Key: at, DisplayName: at, Address: netip.MustParseAddrPort(at), Weight: 1, Hops: []compiled.Hop{{Dial: at}}}},
+		Name: name, CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many,
+		},
+		Endpoints: []*compiled.Endpoint{
+			{
+				Key: at, DisplayName: at, Address: netip.MustParseAddrPort(at), Weight: 1,
+				Hops: []compiled.Hop{{Dial: at}},
+			},
+		},
 	}}})
 }
 
@@ -84,7 +93,8 @@ func (s *fetchSimulation) DialContext(context.Context, string, string) (net.Conn
 		status, body := s.status, s.body
 		s.mu.Unlock()
 		if status != 0 {
-			_, _ = fmt.Fprintf(server, "HTTP/1.1 %d \r\nconnection: close\r\ncontent-length: %d\r\n\r\n%s", status, len(body), body)
+			_, _ = fmt.Fprintf(server, "HTTP/1.1 %d \r\nconnection: close\r\ncontent-length: %d\r\n\r\n%s", status,
+				len(body), body)
 		}
 		_, _ = io.Copy(io.Discard, server)
 	}()
@@ -131,7 +141,9 @@ func TestKeyRenewalSchedule(t *testing.T) {
 	} {
 		runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
 			f := s.buildFilter(t, remoteProviderJSON(fields), "")
-			for _, d := range []time.Duration{0, renewed - time.Millisecond, renewed + time.Millisecond, renewed + time.Second} {
+			for _, d := range []time.Duration{
+				0, renewed - time.Millisecond, renewed + time.Millisecond, renewed + time.Second,
+			} {
 				s.advanceTo(d)
 				wantOutcome(t, f, s.authHeader, "")
 			}
@@ -168,16 +180,21 @@ func TestRequestsWaitOnlyForExpiredKeys(t *testing.T) {
 
 // After a fetch that failed, the server is left alone for a second. It is a problem until it answers again.
 func TestJWKSEndpointFailure(t *testing.T) {
-	for status, want := range map[int]string{http.StatusNotFound: "HTTP status 404", http.StatusOK: "response is not a valid JWKS: not a JSON object", 0: "deadline"} {
+	for status, want := range map[int]string{
+		http.StatusNotFound: "HTTP status 404",
+		http.StatusOK:       "response is not a valid JWKS: not a JSON object", 0: "deadline",
+	} {
 		runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
 			f := s.buildFilter(t, remoteProviderJSON(""), "")
 			s.setResponse(status, "sorry")
 			x := New("GET", "/", s.authHeader)
 			f.Request(x)
-			if r := x.TakeReply(); r.Cause != failures.TokenKeysMissing || r.Reason != `the waypoint could not fetch the JWKS from http://keys.example/keys?a=1; issuer "me"` {
+			if r := x.TakeReply(); r.Cause != failures.TokenKeysMissing ||
+				r.Reason != `the waypoint could not fetch the JWKS from http://keys.example/keys?a=1; issuer "me"` {
 				t.Errorf("%v: %s", r.Cause, r.Reason)
 			}
-			if p := s.services.Problems(); len(p) != 1 || p[0].Serves != problems.ServesNone || !strings.Contains(p[0].Error, want) {
+			if p := s.services.Problems(); len(p) != 1 || p[0].Serves != problems.ServesNone ||
+				!strings.Contains(p[0].Error, want) {
 				t.Errorf("problems %+v, want %q", p, want)
 			}
 			failed := time.Since(s.startTime)
@@ -224,7 +241,8 @@ func TestFailedAsyncFetchIsRepeated(t *testing.T) {
 func TestJWKSClusterArrivesAfterFilter(t *testing.T) {
 	for fields, want := range map[string]int{``: 1, `,"async_fetch":{}`: 0} {
 		runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
-			f := s.buildFilter(t, strings.Replace(remoteProviderJSON(fields), `"cluster":"keys"`, `"cluster":"later"`, 1), "")
+			f := s.buildFilter(t,
+				strings.Replace(remoteProviderJSON(fields), `"cluster":"keys"`, `"cluster":"later"`, 1), "")
 			s.advanceTo(0)
 			wantOutcome(t, f, s.authHeader, fetchFailedOutcome)
 			if p := s.services.Problems(); len(p) != want {
@@ -261,7 +279,8 @@ func TestFetchRetryBackoff(t *testing.T) {
 	})
 	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
 		s.setResponse(http.StatusNotFound, "")
-		wantOutcome(t, s.buildFilter(t, remoteProviderJSON(`,"retry_policy":{"num_retries":1000}`), ""), s.authHeader, fetchFailedOutcome)
+		wantOutcome(t, s.buildFilter(t, remoteProviderJSON(`,"retry_policy":{"num_retries":1000}`), ""), s.authHeader,
+			fetchFailedOutcome)
 		if took := time.Since(s.startTime); took != 5*time.Second {
 			t.Errorf("it took %v", took)
 		}
@@ -280,7 +299,8 @@ func TestUnknownKeyRefetchIsRateLimited(t *testing.T) {
 		wantOutcome(t, f, rotated, unknown)
 
 		s.advanceTo(20 * time.Second)
-		wantOutcome(t, f, bearerHeader(s.sign(t, "HS256", `{"iss":"me"}`, "crit", "x")), "401 "+statusVerificationFailed.String())
+		wantOutcome(t, f, bearerHeader(s.sign(t, "HS256", `{"iss":"me"}`, "crit", "x")),
+			"401 "+statusVerificationFailed.String())
 		s.advanceTo(30 * time.Second)
 		s.setResponse(http.StatusNotFound, "")
 		wantOutcome(t, f, rotated, unknown) // the keys that are there still hold
@@ -308,7 +328,8 @@ func TestClientDisconnectDuringFetch(t *testing.T) {
 	} {
 		for _, haveOlder := range []bool{false, true} {
 			runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
-				f := s.buildFilter(t, remoteProviderJSON(""), `,"rules":[{"match":{"prefix":"/"},"requires":`+requires+`}]`)
+				f := s.buildFilter(t, remoteProviderJSON(""),
+					`,"rules":[{"match":{"prefix":"/"},"requires":`+requires+`}]`)
 				want := "jwt_cache_miss 1"
 				if haveOlder {
 					wantOutcome(t, f, s.authHeader, "")

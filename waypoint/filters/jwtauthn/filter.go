@@ -42,9 +42,10 @@ const metadataNamespace = "envoy.filters.http.jwt_authn"
 // HTTP returns the compiler. All filters that it makes share fetched keys and the memory for verified tokens.
 func HTTP(o deps.Deps) filter.Compiler[filter.HTTP] {
 	m := &sharedState{clusters: o.Clusters, services: o.Services}
-	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *jwtv3.JwtAuthentication) (filter.HTTP, error) {
-		return compileFilter(base, name, c, o.Stats, m)
-	})
+	out := filter.NewStatsCompiler(
+		func(base string, name filter.Named, c *jwtv3.JwtAuthentication) (filter.HTTP, error) {
+			return compileFilter(base, name, c, o.Stats, m)
+		})
 	return filter.WithPerRoute(out, func(c *jwtv3.PerRouteConfig) (any, error) {
 		if c.GetDisabled() {
 			return routeRequirement(""), nil
@@ -82,10 +83,14 @@ type requirementRule struct {
 // perRoute is a PerRouteConfig: the name of a requirement, "" for none.
 type routeRequirement string
 
-func compileFilter(base string, name filter.Named, c *jwtv3.JwtAuthentication, stats *metrics.Stats, m *sharedState) (filter.HTTP, error) {
+func compileFilter(
+	base string, name filter.Named, c *jwtv3.JwtAuthentication, stats *metrics.Stats, m *sharedState,
+) (filter.HTTP, error) {
 	f := &httpFilter{
-		Named: name, shared: m, counters: newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()), providers: map[string]*provider{},
-		requirementsByName: map[string]*requirement{}, requirementsByState: map[string]*requirement{}, filterStateKey: c.GetFilterStateRules().GetName(),
+		Named: name, shared: m, counters: newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
+		providers:          map[string]*provider{},
+		requirementsByName: map[string]*requirement{}, requirementsByState: map[string]*requirement{},
+		filterStateKey:   c.GetFilterStateRules().GetName(),
 		requirementNames: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
 		bypassPreflight:  c.GetBypassCorsPreflight(), stripFailureResponse: c.GetStripFailureResponse(),
 	}
@@ -185,8 +190,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	r, err := f.findRequirement(x)
 	if err != nil {
 		f.counters.denied.Inc()
-		reply := filter.Reply{Status: http.StatusForbidden, Body: "Failed JWT authentication: " + err.Error(), Details: responseCodeDetails(err.Error()),
-			Cause: failures.RefusedConfig, Reason: err.Error()}
+		reply := filter.Reply{Status: http.StatusForbidden, Body: "Failed JWT authentication: " + err.Error(),
+			Details: responseCodeDetails(err.Error()),
+			Cause:   failures.RefusedConfig, Reason: err.Error()}
 		if f.stripFailureResponse {
 			reply.Body = ""
 		}
@@ -222,7 +228,8 @@ func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
 		}
 		r := f.requirementsByName[string(name)]
 		if r == nil {
-			return nil, fmt.Errorf("Wrong requirement_name: %s. It should be one of [%s]", name, f.requirementNames) //nolint:staticcheck // Envoy's text
+			return nil, fmt.Errorf("Wrong requirement_name: %s. It should be one of [%s]", name,
+				f.requirementNames) //nolint:staticcheck // Envoy's text
 		}
 		return r, nil
 	}
@@ -282,7 +289,8 @@ func (f *httpFilter) rejectionReply(h *message.Head, path string, s verifyStatus
 // unsendable is Envoy's answer where a claim has a line break or the like, and a header should have it.
 func invalidHeaderReply(header string) filter.Reply {
 	return filter.Reply{
-		Status: http.StatusServiceUnavailable, Body: "invalid header value for: " + header, Flag: telemetry.FlagDownstreamProtocolError,
+		Status: http.StatusServiceUnavailable, Body: "invalid header value for: " + header,
+		Flag:    telemetry.FlagDownstreamProtocolError,
 		Details: "filter_removed_required_request_headers{invalid_header_value_for:_" + header + "}",
 		Cause:   failures.TokenRefused, Reason: "a JWT claim is not a valid value for header " + header,
 	}
@@ -297,7 +305,8 @@ func challengeRealm(h *message.Head, path string) string {
 		path = original
 	}
 	proto, _ := h.Get("x-forwarded-proto")
-	return strings.NewReplacer(`"`, "%22", `\`, "%5C").Replace(proto + "://" + h.Authority + path[:min(len(path), maxRealmPathLen)])
+	return strings.NewReplacer(`"`, "%22", `\`, "%5C").Replace(proto + "://" + h.Authority +
+		path[:min(len(path), maxRealmPathLen)])
 }
 
 func responseCodeDetails(text string) string {
@@ -305,13 +314,17 @@ func responseCodeDetails(text string) string {
 }
 
 // counts are Envoy's counters of the filter.
-type filterCounters struct{ allowed, denied, preflightBypassed, fetchSuccesses, fetchFailures, cacheHits, cacheMisses *metrics.Counter }
+type filterCounters struct {
+	allowed, denied, preflightBypassed, fetchSuccesses, fetchFailures, cacheHits,
+	cacheMisses *metrics.Counter
+}
 
 func newFilterCounters(stats *metrics.Stats, base string) *filterCounters {
 	counter := func(name string) *metrics.Counter { return stats.EnvoyCounter(base + name) }
 	return &filterCounters{
 		allowed: counter("allowed"), denied: counter("denied"), preflightBypassed: counter("cors_preflight_bypassed"),
-		fetchSuccesses: counter("jwks_fetch_success"), fetchFailures: counter("jwks_fetch_failed"), cacheHits: counter("jwt_cache_hit"), cacheMisses: counter("jwt_cache_miss"),
+		fetchSuccesses: counter("jwks_fetch_success"), fetchFailures: counter("jwks_fetch_failed"),
+		cacheHits: counter("jwt_cache_hit"), cacheMisses: counter("jwt_cache_miss"),
 	}
 }
 

@@ -19,7 +19,8 @@ import (
 // What istiod makes of a RequestAuthentication: no token passes, a good one says who the user is, any other is refused.
 func TestRequestAuthentication(t *testing.T) {
 	w := newTestEnv(nil)
-	f := w.buildFilter(t, w.providerJSON(t, `,"normalize_payload_in_metadata":{"space_delimited_claims":["scope"]},"clear_route_cache":true,
+	f := w.buildFilter(t, w.providerJSON(t,
+		`,"normalize_payload_in_metadata":{"space_delimited_claims":["scope"]},"clear_route_cache":true,
 		"claim_to_headers":[{"header_name":"X-Sub","claim_name":"sub"},{"header_name":"x-plan","claim_name":"account.plan"}]`),
 		`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
 
@@ -31,14 +32,16 @@ func TestRequestAuthentication(t *testing.T) {
 		t.Error("the endpoint sees what the client says of itself")
 	}
 
-	x = New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me","sub":"joe","scope":"read write","account":{"plan":"gold"}}`)))
+	x = New("GET", "/",
+		bearerHeader(w.sign(t, "RS256", `{"iss":"me","sub":"joe","scope":"read write","account":{"plan":"gold"}}`)))
 	if got := runFilter(f, x); got != "" {
 		t.Fatalf("with a token: %s", got)
 	}
 	if got := x.Metadata.Get(metadataNamespace, "payload", "sub").GetStringValue(); got != "joe" {
 		t.Errorf("policies see the subject %q", got)
 	}
-	if got := x.Metadata.Get(metadataNamespace, "payload", "scope").GetListValue().GetValues(); len(got) != 2 || got[1].GetStringValue() != "write" {
+	if got := x.Metadata.Get(metadataNamespace, "payload", "scope").GetListValue().GetValues(); len(got) != 2 ||
+		got[1].GetStringValue() != "write" {
 		t.Errorf("policies see the scopes %v", got)
 	}
 	for name, want := range map[string]string{"x-sub": "joe", "x-plan": "gold", "authorization": ""} {
@@ -55,7 +58,8 @@ func TestRequestAuthentication(t *testing.T) {
 		t.Fatal("an expired token passes")
 	}
 	r := x.TakeReply()
-	if got := fmt.Sprint(r.Status, r.Body, r.Details, r.Headers); got != `401Jwt is expiredjwt_authn_access_denied{Jwt_is_expired}`+
+	if got := fmt.Sprint(r.Status, r.Body, r.Details,
+		r.Headers); got != `401Jwt is expiredjwt_authn_access_denied{Jwt_is_expired}`+
 		`[www-authenticate Bearer realm="http://shop.example/a?b", error="invalid_token"]` {
 		t.Error(got)
 	}
@@ -118,7 +122,8 @@ func TestAlgorithmConfusionIsRejected(t *testing.T) {
 	for _, alg := range []string{"none", "None", "NONE", "", "rs256"} {
 		unsigned := encode([]byte(`{"alg":"`+alg+`"}`)) + "." + encode([]byte(`{"iss":"me"}`)) + "."
 		for _, signature := range []string{"", "AA"} {
-			if got := runFilter(f, New("GET", "/", bearerHeader(unsigned+signature))); !strings.HasPrefix(got, "401 Jwt ") {
+			if got := runFilter(f,
+				New("GET", "/", bearerHeader(unsigned+signature))); !strings.HasPrefix(got, "401 Jwt ") {
 				t.Errorf("%q: %q", alg, got)
 			}
 		}
@@ -128,7 +133,8 @@ func TestAlgorithmConfusionIsRejected(t *testing.T) {
 // Tokens that the provider doesn't want, or that are none.
 func TestInvalidTokensAreRejected(t *testing.T) {
 	w := newTestEnv(nil)
-	f := w.buildFilter(t, w.providerJSON(t, `,"audiences":["shop","https://api.example/"],"subjects":{"prefix":"j"},"max_lifetime":"3600s"`), "")
+	f := w.buildFilter(t, w.providerJSON(t,
+		`,"audiences":["shop","https://api.example/"],"subjects":{"prefix":"j"},"max_lifetime":"3600s"`), "")
 	soon, encode := unixTimeAfter(time.Minute), base64.RawURLEncoding.EncodeToString
 	raw := func(header, payload string) string {
 		return encode([]byte(header)) + "." + encode([]byte(payload)) + ".AA"
@@ -137,20 +143,32 @@ func TestInvalidTokensAreRejected(t *testing.T) {
 	for _, c := range []struct{ token, want string }{
 		{w.sign(t, "RS256", good+`}`), ""},
 		{w.sign(t, "RS256", `{"iss":"me","aud":["x","api.example"],"sub":"joe","exp":`+soon+`}`), ""},
-		{w.sign(t, "RS256", `{"iss":"me","aud":"x","sub":"joe","exp":`+soon+`}`), "403 Audiences in Jwt are not allowed"},
+		{
+			w.sign(t, "RS256", `{"iss":"me","aud":"x","sub":"joe","exp":`+soon+`}`),
+			"403 Audiences in Jwt are not allowed",
+		},
 		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"ann","exp":`+soon+`}`), "401 Jwt verification fails"},
 		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe"}`), "401 Jwt verification fails"},
-		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(2*time.Hour)+`}`), "401 Jwt verification fails"},
+		{
+			w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(2*time.Hour)+`}`),
+			"401 Jwt verification fails",
+		},
 		{w.sign(t, "RS256", good+`,"nbf":`+unixTimeAfter(time.Hour)+`}`), "401 Jwt not yet valid"},
 		{w.sign(t, "RS256", good+`,"nbf":`+unixTimeAfter(30*time.Second)+`}`), ""}, // clocks may be a minute apart
 		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(-30*time.Second)+`}`), ""},
-		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(-90*time.Second)+`}`), "401 Jwt is expired"},
+		{
+			w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(-90*time.Second)+`}`),
+			"401 Jwt is expired",
+		},
 		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":0}`), "401 Jwt is expired"},
 		{w.sign(t, "RS256", `{"iss":"you"}`), "401 Jwt issuer is not configured"},
 		{w.sign(t, "ES256", good+`}`), "401 Jwks doesn't have key to match kid or alg from Jwt"},
 		{w.sign(t, "RS256", good+`}`, "crit", "x"), "401 Jwt verification fails"},
 		{w.sign(t, "RS256", good+`,"sub":"joe"}`), "401 Jwt payload is an invalid JSON"},
-		{w.sign(t, "RS256", good+`,"x":`+strings.Repeat("[", 100)+strings.Repeat("]", 100)+`}`), "401 Jwt payload is an invalid JSON"},
+		{
+			w.sign(t, "RS256", good+`,"x":`+strings.Repeat("[", 100)+strings.Repeat("]", 100)+`}`),
+			"401 Jwt payload is an invalid JSON",
+		},
 		{w.sign(t, "RS256", good+`,"x":`+strings.Repeat("[", 99)+strings.Repeat("]", 99)+`}`), ""},
 		{"a.b", "401 Jwt is not in the form of Header.Payload.Signature with two dots and 3 sections"},
 		{"a.b.c.d", "401 Jwt is not in the form of Header.Payload.Signature with two dots and 3 sections"},
@@ -185,8 +203,11 @@ func TestTokenLocations(t *testing.T) {
 	w := newTestEnv(nil)
 	good, bad := w.sign(t, "RS256", `{"iss":"me"}`), w.sign(t, "ES256", `{"iss":"me"}`)
 	byDefault := w.buildFilter(t, w.providerJSON(t, `,"forward":true`), "")
-	chosen := w.buildFilter(t, w.providerJSON(t, `,"from_headers":[{"name":"X-Token"},{"name":"x-auth","value_prefix":"jwt="}],"from_params":["t"],"from_cookies":["c"]`), "")
-	const none, wrong, two = "401 Jwt is missing", "401 Jwks doesn't have key to match kid or alg from Jwt", "401 Found multiple Jwt tokens"
+	chosen := w.buildFilter(t,
+		w.providerJSON(t,
+			`,"from_headers":[{"name":"X-Token"},{"name":"x-auth","value_prefix":"jwt="}],"from_params":["t"],"from_cookies":["c"]`), "")
+	const none, wrong, two = "401 Jwt is missing", "401 Jwks doesn't have key to match kid or alg from Jwt",
+		"401 Found multiple Jwt tokens"
 	const form = "401 Jwt is not in the form of Header.Payload.Signature with two dots and 3 sections"
 	for _, c := range []struct {
 		f             filter.HTTP
@@ -250,15 +271,19 @@ func TestRequirements(t *testing.T) {
 		{"match":{"prefix":"/missing"},"requires":{"allow_missing":{}}},{"match":{"prefix":"/failed"},"requires":{"allow_missing_or_failed":{}}},
 		{"match":{"prefix":"/aud"},"requires":{"provider_and_audiences":{"provider_name":"p","audiences":["x"]}}}]`
 	q := `{"issuer":"other","from_headers":[{"name":"x-q"}],"failed_status_in_metadata":"failed","local_jwks":{"inline_string":` + string(keys) + `}}`
-	f := MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+w.providerJSON(t, "")+`,"q":`+q+`}`+config+`}`))
+	f := MustCompile(t, w.Compiler, "jwt",
+		ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+w.providerJSON(t, "")+`,"q":`+q+`}`+config+`}`))
 	p, other := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)), "x-q: "+w.sign(t, "ES256", `{"iss":"other"}`)
 	for _, c := range []struct{ path, headers, want string }{
 		{"/health", "", ""}, {"/health?x", "x-q: a.b.c", ""}, {"/else", "", ""},
 		{"/both", p + "|" + other, ""}, {"/both", p, "401 Jwt is missing"}, {"/both", other, "401 Jwt is missing"},
-		{"/any", p, ""}, {"/any", other, ""}, {"/any", "", "401 Jwt is missing"}, {"/any", "x-q: a", "401 " + statusBadFormat.String()},
-		{"/required", "", "401 Jwt is missing"}, {"/required", other, "401 Jwt is missing"}, {"/required", p, ""}, {"/required", p + "|" + other, ""},
+		{"/any", p, ""}, {"/any", other, ""}, {"/any", "", "401 Jwt is missing"},
+		{"/any", "x-q: a", "401 " + statusBadFormat.String()},
+		{"/required", "", "401 Jwt is missing"}, {"/required", other, "401 Jwt is missing"}, {"/required", p, ""},
+		{"/required", p + "|" + other, ""},
 		{"/required", p + "|x-q: a", "401 " + statusBadFormat.String()},
-		{"/missing", "", ""}, {"/missing", p, ""}, {"/missing", "x-q: a", "401 " + statusBadFormat.String()}, {"/missing", p + "|x-q: a", "401 " + statusBadFormat.String()},
+		{"/missing", "", ""}, {"/missing", p, ""}, {"/missing", "x-q: a", "401 " + statusBadFormat.String()},
+		{"/missing", p + "|x-q: a", "401 " + statusBadFormat.String()},
 		{"/failed", "", ""}, {"/failed", "x-q: a", ""}, {"/aud", p, "403 Audiences in Jwt are not allowed"},
 	} {
 		var lines []string
@@ -281,7 +306,8 @@ func TestRequirements(t *testing.T) {
 	}
 	for config, want := range map[string]string{
 		`{"disabled":true}`: "", `{"requirement_name":"q"}`: "401 Jwt is missing",
-		`{"requirement_name":"x"}`: "403 Failed JWT authentication: Wrong requirement_name: x. It should be one of [both,q]",
+		`{"requirement_name":"x"}`: "403 Failed JWT authentication: Wrong requirement_name: x. It should be one " +
+			"of [both,q]",
 	} {
 		perRoute, err := w.NewRoute(ParseJSON(t, &jwtv3.PerRouteConfig{}, config))
 		if err != nil {
@@ -304,8 +330,11 @@ func TestClaimsInHeaders(t *testing.T) {
 	for _, name := range []string{"s", "i", "max", "f", "b", "l", "o", "e", "crlf", "none"} {
 		to = append(to, fmt.Sprintf(`{"header_name":"x-%s","claim_name":"%s"}`, name, name))
 	}
-	to = append(to, `{"header_name":"x-path","claim_path":[{"key":"a.b"},{"key":"c"}]}`, `{"header_name":"Content-Length","claim_name":"i"}`)
-	f := w.buildFilter(t, w.providerJSON(t, `,"forward_payload_header":"x-all","pad_forward_payload_header":true,"claim_to_headers":[`+strings.Join(to, ",")+`]`), "")
+	to = append(to, `{"header_name":"x-path","claim_path":[{"key":"a.b"},{"key":"c"}]}`,
+		`{"header_name":"Content-Length","claim_name":"i"}`)
+	f := w.buildFilter(t,
+		w.providerJSON(t, `,"forward_payload_header":"x-all","pad_forward_payload_header":true,"claim_to_headers":[`+
+			strings.Join(to, ",")+`]`), "")
 	if n := Notes(f); len(n) != 1 || !strings.Contains(n[0], "content-length") {
 		t.Errorf("notes %q", n)
 	}
@@ -316,8 +345,10 @@ func TestClaimsInHeaders(t *testing.T) {
 	}
 	encode := base64.StdEncoding.EncodeToString
 	for name, want := range map[string]string{
-		"x-s": "joe", "x-i": "7", "x-max": "18446744073709551616.000000", "x-f": "-1.500000", "x-b": "true", "x-l": encode([]byte(`["a",1]`)), "x-o": encode([]byte(`{"k":"v"}`)),
-		"x-e": "", "x-none": "", "x-path": "d", "content-length": "0", "x-all": base64.URLEncoding.EncodeToString([]byte(claims)),
+		"x-s": "joe", "x-i": "7", "x-max": "18446744073709551616.000000", "x-f": "-1.500000", "x-b": "true",
+		"x-l": encode([]byte(`["a",1]`)), "x-o": encode([]byte(`{"k":"v"}`)),
+		"x-e": "", "x-none": "", "x-path": "d", "content-length": "0",
+		"x-all": base64.URLEncoding.EncodeToString([]byte(claims)),
 	} {
 		if got, _ := x.Request.Get(name); got != want {
 			t.Errorf("%s: %q, want %q", name, got, want)
@@ -343,16 +374,19 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 		`{"rules":[{"match":{"safe_regex":{"regex":"("}}}]}`:                                                       `rules[0].match.safe_regex`,
 		`{"requirement_map":{"x":{"requires_all":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}}`: `requirement_map["x"]: requirements[0]: provider "p"`,
 	} {
-		if _, err := w.New("jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, config)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := w.New("jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, config)); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", config, err, want)
 		}
 	}
 	// Keys that are none refuse the tokens, not the chain: requests without one go on.
-	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"{}"}}`, `,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
+	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"{}"}}`,
+		`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
 	if n := Notes(f); len(n) != 1 {
 		t.Errorf("notes %q", n)
 	}
-	if got := runFilter(f, New("GET", "/")) + runFilter(f, New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "401 Jwks doesn't have any valid public key" {
+	if got := runFilter(f, New("GET", "/")) + runFilter(f, New("GET", "/",
+		bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "401 Jwks doesn't have any valid public key" {
 		t.Error(got)
 	}
 }

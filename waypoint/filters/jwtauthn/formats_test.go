@@ -51,8 +51,14 @@ func TestJWKSFormats(t *testing.T) {
 		{text: `{"keys":[{"kty":"EC","crv":1}]}`, err: "keys[0]: crv is not a string"},
 		{text: `{"keys":[{"kty":"RSA","n":"!","e":"AQAB"}]}`, err: "keys[0]: "},
 		{text: `{"keys":[{"kty":"oct"}]}`, err: "keys[0]: "},
-		{text: `{"keys":[{"kty":"RSA","alg":"ES256"}]}`, err: `keys[0]: algorithm "ES256" does not match key type "RSA"`},
-		{text: `{"keys":[{"kty":"EC","alg":"ES384","crv":"P-256"}]}`, err: `keys[0]: algorithm "ES384" does not match key type "EC" and curve "P-256"`},
+		{
+			text: `{"keys":[{"kty":"RSA","alg":"ES256"}]}`,
+			err:  `keys[0]: algorithm "ES256" does not match key type "RSA"`,
+		},
+		{
+			text: `{"keys":[{"kty":"EC","alg":"ES384","crv":"P-256"}]}`,
+			err:  `keys[0]: algorithm "ES384" does not match key type "EC" and curve "P-256"`,
+		},
 	} {
 		set, err := parseJWKS([]byte(c.text))
 		if err != nil || c.err != "" {
@@ -73,7 +79,8 @@ func TestJWKSFormats(t *testing.T) {
 	}
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
 	for id, want := range map[string]string{"a": "", "b": "401 " + statusUnknownKey.String()} {
-		if got := runFilter(f, New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`, "kid", id)))); got != want {
+		if got := runFilter(f,
+			New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`, "kid", id)))); got != want {
 			t.Errorf("key %s: %q", id, got)
 		}
 	}
@@ -83,7 +90,8 @@ func TestJWKSFormats(t *testing.T) {
 func TestDecodeSegment(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "", "YQ": "a", "YQ==": "a", "YWI=": "ab", "YWJj": "abc", "Y Q\n==": "a", "_-8": "\xff\xef",
-		"YQ=": "none", "YWJjZA====": "none", "YWJj====": "none", "YQ===": "none", "/+8": "none", "Y": "none", "YQ=a": "none",
+		"YQ=": "none", "YWJjZA====": "none", "YWJj====": "none", "YQ===": "none", "/+8": "none",
+		"Y": "none", "YQ=a": "none",
 	} {
 		got, ok := decodeSegment(text)
 		if ok != (want != "none") || ok && string(got) != want {
@@ -97,10 +105,15 @@ func TestQueryAndCookieExtraction(t *testing.T) {
 	for _, c := range []struct {
 		path, cookie, want string // the value, + where there are more; "" for none
 	}{
-		{path: "/?t=a", want: "a"}, {path: "/?t=", want: "-"}, {path: "/?x&t=a&y", want: "a"}, {path: "/?tt=a&T=b"}, {path: "/t=a"},
-		{path: "/?t=a&t=b", want: "a+"}, {path: "/?%74=a%2Eb%2ec%zz%4", want: "a.b.c%zz%4"}, {path: "/?t=%4A%4a%6F%6f%", want: "JJoo%"}, {path: "/?t=%g0%0g%:0%0:%/0%@0", want: "%g0%0g%:0%0:%/0%@0"},
-		{cookie: "t=a", want: "a"}, {cookie: "x=1;  t = a ; y", want: "a"}, {cookie: `t="a"`, want: "a"}, {cookie: `t=""`, want: "-"}, {cookie: `t="`, want: `"`}, {cookie: `t="a`, want: `"a`}, {cookie: `t=a"`, want: `a"`},
-		{cookie: "t"}, {cookie: "tt=a"}, {cookie: "t=a; t=b", want: "a+"}, {cookie: "t=a|t=b", want: "a+"}, {cookie: "x=1|t=b", want: "b"},
+		{path: "/?t=a", want: "a"}, {path: "/?t=", want: "-"}, {path: "/?x&t=a&y", want: "a"},
+		{path: "/?tt=a&T=b"}, {path: "/t=a"},
+		{path: "/?t=a&t=b", want: "a+"}, {path: "/?%74=a%2Eb%2ec%zz%4", want: "a.b.c%zz%4"},
+		{path: "/?t=%4A%4a%6F%6f%", want: "JJoo%"}, {path: "/?t=%g0%0g%:0%0:%/0%@0", want: "%g0%0g%:0%0:%/0%@0"},
+		{cookie: "t=a", want: "a"}, {cookie: "x=1;  t = a ; y", want: "a"}, {cookie: `t="a"`, want: "a"},
+		{cookie: `t=""`, want: "-"}, {cookie: `t="`, want: `"`}, {cookie: `t="a`, want: `"a`},
+		{cookie: `t=a"`, want: `a"`},
+		{cookie: "t"}, {cookie: "tt=a"}, {cookie: "t=a; t=b", want: "a+"}, {cookie: "t=a|t=b", want: "a+"},
+		{cookie: "x=1|t=b", want: "b"},
 	} {
 		x := New("GET", c.path)
 		if c.cookie != "" {
@@ -136,7 +149,8 @@ func TestOptionalTokenProviderSelection(t *testing.T) {
 	}
 	anybody := `{"payload_in_metadata":"any","local_jwks":{"inline_string":` + string(keys) + `}}`
 	second := `{"issuer":"second","payload_in_metadata":"second","local_jwks":{"inline_string":` + string(keys) + `}}`
-	mine, others, unknown := w.sign(t, "RS256", `{"iss":"me"}`), w.sign(t, "ES256", `{"iss":"you"}`), w.sign(t, "RS256", `{"iss":"you"}`)
+	mine, others, unknown := w.sign(t, "RS256", `{"iss":"me"}`), w.sign(t, "ES256", `{"iss":"you"}`),
+		w.sign(t, "RS256", `{"iss":"you"}`)
 	for _, c := range []struct {
 		providers, requires, token string
 		want, by                   string // the answer, or which provider's metadata there is
@@ -144,16 +158,36 @@ func TestOptionalTokenProviderSelection(t *testing.T) {
 		{`"z":` + anybody, `{"allow_missing":{}}`, mine, "", "payload"},
 		{`"z":` + anybody, `{"allow_missing":{}}`, others, "", "any"},
 		{`"z":` + anybody, `{"allow_missing":{}}`, unknown, "401 " + statusUnknownKey.String(), ""},
-		{`"a":` + anybody + `,"b":` + strings.Replace(w.providerJSON(t, ""), `"issuer":"me",`, "", 1), `{"allow_missing":{}}`, others, "", "any"}, // the first of those that take any
+		{
+			`"a":` + anybody + `,"b":` + strings.Replace(w.providerJSON(t, ""), `"issuer":"me",`, "", 1),
+			`{"allow_missing":{}}`, others, "", "any",
+		}, // the first of those that take any
 		{`"z":` + second, `{"allow_missing":{}}`, others, "401 " + statusUnknownIssuer.String(), ""},
 		{`"z":` + second, `{"allow_missing_or_failed":{}}`, others, "", ""},
-		{`"z":` + second, `{"requires_any":{"requirements":[{"allow_missing":{}},{"allow_missing":{}}]}}`, mine, "", "payload"},
-		{`"z":` + second, `{"requires_any":{"requirements":[{"allow_missing":{}},{"allow_missing":{}}]}}`, others, "401 " + statusUnknownIssuer.String(), ""},
-		{`"z":` + second, `{"requires_any":{"requirements":[{"provider_name":"z"},{"allow_missing":{}}]}}`, "a.b.c", "401 " + statusBadHeaderBase64.String(), ""},
-		{`"z":` + second, `{"requires_any":{"requirements":[{"provider_name":"z"},{"allow_missing_or_failed":{}}]}}`, "a.b.c", "", ""},
-		{`"z":` + second, `{"requires_any":{"requirements":[{"provider_name":"z"},{"allow_missing_or_failed":{}}]}}`, mine, "", ""},
+		{
+			`"z":` + second, `{"requires_any":{"requirements":[{"allow_missing":{}},{"allow_missing":{}}]}}`,
+			mine, "", "payload",
+		},
+		{
+			`"z":` + second, `{"requires_any":{"requirements":[{"allow_missing":{}},{"allow_missing":{}}]}}`, others,
+			"401 " + statusUnknownIssuer.String(), "",
+		},
+		{
+			`"z":` + second, `{"requires_any":{"requirements":[{"provider_name":"z"},{"allow_missing":{}}]}}`, "a.b.c",
+			"401 " + statusBadHeaderBase64.String(), "",
+		},
+		{
+			`"z":` + second, `{"requires_any":{"requirements":[{"provider_name":"z"},{"allow_missing_or_failed":{}}]}}`,
+			"a.b.c", "", "",
+		},
+		{
+			`"z":` + second, `{"requires_any":{"requirements":[{"provider_name":"z"},{"allow_missing_or_failed":{}}]}}`,
+			mine, "", "",
+		},
 	} {
-		f := MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+w.providerJSON(t, "")+`,`+c.providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+c.requires+`}]}`))
+		f := MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{},
+			`{"providers":{"p":`+w.providerJSON(t, "")+`,`+c.providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+
+				c.requires+`}]}`))
 		x := New("GET", "/", bearerHeader(c.token))
 		got, by := runFilter(f, x), ""
 		for _, key := range []string{"payload", "any", "second"} {
@@ -176,7 +210,8 @@ func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 		`,"clear_route_cache":true,"payload_in_metadata":""`:                                     0,
 		`,"clear_route_cache":true,"payload_in_metadata":"","forward_payload_header":"x-claims"`: 1,
 	} {
-		provider := w.providerJSON(t, fields+`,"header_in_metadata":"header","audiences":["shop.example"],"normalize_payload_in_metadata":{"space_delimited_claims":["scope","none"]}`)
+		provider := w.providerJSON(t,
+			fields+`,"header_in_metadata":"header","audiences":["shop.example"],"normalize_payload_in_metadata":{"space_delimited_claims":["scope","none"]}`)
 		if strings.Contains(fields, "payload_in_metadata") {
 			provider = strings.Replace(provider, `"payload_in_metadata":"payload",`, "", 1)
 		}
@@ -186,13 +221,15 @@ func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 			if got := runFilter(f, x); got != "" {
 				t.Fatal(got)
 			}
-			if got := x.Metadata.Get(metadataNamespace, "header").GetStructValue().GetFields()["alg"].GetStringValue(); got != "RS256" {
+			if got := x.Metadata.Get(metadataNamespace,
+				"header").GetStructValue().GetFields()["alg"].GetStringValue(); got != "RS256" {
 				t.Errorf("the token's header: %q", got)
 			}
 			if n := CallbacksOf(x).ClearRouteCalls; n != cleared {
 				t.Errorf("%s: the route is chosen anew %d times", fields, n)
 			}
-			if p := x.Metadata.Get(metadataNamespace, "payload"); p != nil && p.GetStructValue().GetFields()["scope"].GetStringValue() != "  " {
+			if p := x.Metadata.Get(metadataNamespace, "payload"); p != nil &&
+				p.GetStructValue().GetFields()["scope"].GetStringValue() != "  " {
 				t.Errorf("a text of spaces became %v", p)
 			}
 		}

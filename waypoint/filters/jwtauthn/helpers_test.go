@@ -39,9 +39,11 @@ var sharedTestIssuer = sync.OnceValue(func() testIssuer {
 	r := must(rsa.GenerateKey(rand.Reader, 2048))
 	return testIssuer{
 		"RS256": r, "RS384": r, "RS512": r, "PS256": r, "PS384": r, "PS512": r, "EdDSA": must(ed, err),
-		"ES256": must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), "ES384": must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader)),
+		"ES256": must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)),
+		"ES384": must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader)),
 		"ES512": must(ecdsa.GenerateKey(elliptic.P521(), rand.Reader)),
-		"HS256": []byte(strings.Repeat("k", 32)), "HS384": []byte(strings.Repeat("l", 48)), "HS512": []byte(strings.Repeat("m", 64)),
+		"HS256": []byte(strings.Repeat("k", 32)), "HS384": []byte(strings.Repeat("l", 48)),
+		"HS512": []byte(strings.Repeat("m", 64)),
 	}
 })
 
@@ -110,7 +112,8 @@ func (w *testEnv) providerJSON(t testing.TB, fields string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return `{"issuer":"me","payload_in_metadata":"payload","local_jwks":{"inline_string":` + string(keys) + `}` + fields + `}`
+	return `{"issuer":"me","payload_in_metadata":"payload","local_jwks":{"inline_string":` + string(keys) +
+		`}` + fields + `}`
 }
 
 // filter has provider "p" and further fields; without rules, p is what all requests need.
@@ -119,7 +122,8 @@ func (w *testEnv) buildFilter(t testing.TB, provider, fields string) filter.HTTP
 	if !strings.Contains(fields, `"rules"`) {
 		fields += `,"rules":[{"match":{"prefix":"/"},"requires":{"provider_name":"p"}}]`
 	}
-	return MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+provider+`}`+fields+`}`))
+	return MustCompile(t, w.Compiler, "jwt",
+		ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+provider+`}`+fields+`}`))
 }
 
 // outcome is what the filter makes of a request: "" if it passes.

@@ -46,7 +46,9 @@ type extractedToken struct {
 func newTokenLocations(providers ...*jwtv3.JwtProvider) (all tokenLocations) {
 	for _, p := range providers {
 		add := func(k locationKind, name, prefix string) {
-			i := slices.IndexFunc(all, func(l tokenLocation) bool { return l.kind == k && l.name == name && l.prefix == prefix })
+			i := slices.IndexFunc(all, func(l tokenLocation) bool {
+				return l.kind == k && l.name == name && l.prefix == prefix
+			})
 			if i < 0 {
 				i = len(all)
 				all = append(all, tokenLocation{kind: k, name: name, prefix: prefix})

@@ -34,7 +34,10 @@ type claimHeader struct {
 }
 
 func newClaimOutput(c *jwtv3.JwtProvider) (o claimOutput, notes []string) {
-	o = claimOutput{padPayload: c.GetPadForwardPayloadHeader(), spaceDelimitedClaims: c.GetNormalizePayloadInMetadata().GetSpaceDelimitedClaims()}
+	o = claimOutput{
+		padPayload:           c.GetPadForwardPayloadHeader(),
+		spaceDelimitedClaims: c.GetNormalizePayloadInMetadata().GetSpaceDelimitedClaims(),
+	}
 	// A header that says where a message ends, or which host is meant, can't be a claim.
 	name := func(field, s string) (string, bool) {
 		s = strings.ToLower(s)

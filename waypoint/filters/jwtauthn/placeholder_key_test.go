@@ -8,11 +8,13 @@ import (
 // What older releases of istiod send in the place of keys that they could not fetch has the URL in it. e2e/trouble has what a real istiod sends.
 func TestOldIstiodPlaceholderKey(t *testing.T) {
 	for modulus, want := range map[string]string{
-		placeholderModulusPrefix + "https://accounts.example/keys": "istiod could not fetch the JWKS from https://accounts.example/keys",
-		placeholderModulusPrefix:                                   "istiod could not fetch the JWKS",
-		"the modulus of somebody's key":                            "",
+		placeholderModulusPrefix +
+			"https://accounts.example/keys": "istiod could not fetch the JWKS from https://accounts.example/keys",
+		placeholderModulusPrefix:        "istiod could not fetch the JWKS",
+		"the modulus of somebody's key": "",
 	} {
-		set, err := parseJWKS([]byte(`{"keys":[{"e":"AQAB","kid":"abc","kty":"RSA","n":"` + base64.RawURLEncoding.EncodeToString([]byte(modulus)) + `"}]}`))
+		set, err := parseJWKS([]byte(`{"keys":[{"e":"AQAB","kid":"abc","kty":"RSA","n":"` +
+			base64.RawURLEncoding.EncodeToString([]byte(modulus)) + `"}]}`))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,7 +41,8 @@ func TestNewIstiodPlaceholderKey(t *testing.T) {
 // Only an RSA key can be istiod's.
 func TestNonRSAKeysAreNotPlaceholders(t *testing.T) {
 	for _, alg := range []string{"ES256", "EdDSA", "HS256"} {
-		if set, err := parseJWKS([]byte(sharedTestIssuer().jwksJSON(t, alg))); err != nil || set.placeholderReason() != "" {
+		if set, err := parseJWKS([]byte(sharedTestIssuer().jwksJSON(t, alg))); err != nil ||
+			set.placeholderReason() != "" {
 			t.Errorf("%s is taken for one, or %v", alg, err)
 		}
 	}

@@ -54,7 +54,8 @@ func newAudienceList(list []string) (a audienceList) {
 }
 
 func (a audienceList) allowsAny(list []string) bool {
-	return len(a) == 0 || slices.ContainsFunc(list, func(s string) bool { return slices.Contains(a, normalizeAudience(s)) })
+	return len(a) == 0 ||
+		slices.ContainsFunc(list, func(s string) bool { return slices.Contains(a, normalizeAudience(s)) })
 }
 
 // bareAudience takes off what Envoy does not compare: the scheme of a URL, and a slash at the end.
@@ -71,9 +72,11 @@ func newProvider(c *jwtv3.JwtProvider, m *sharedState) (p *provider, notes []str
 	p = &provider{
 		id: m.lastProviderID.Add(1), issuer: c.GetIssuer(), audiences: newAudienceList(c.GetAudiences()),
 		clockSkewSeconds:  cmp.Or(uint64(c.GetClockSkewSeconds()), defaultClockSkewSeconds),
-		requireExpiration: c.GetRequireExpiration() || c.GetMaxLifetime() != nil, maxLifetime: c.GetMaxLifetime().AsDuration(),
-		locations: newTokenLocations(c), forwardToken: c.GetForward(), clearRoute: c.GetClearRouteCache(),
-		payloadMetadataKey: c.GetPayloadInMetadata(), headerMetadataKey: c.GetHeaderInMetadata(), failedStatusKey: c.GetFailedStatusInMetadata(),
+		requireExpiration: c.GetRequireExpiration() || c.GetMaxLifetime() != nil,
+		maxLifetime:       c.GetMaxLifetime().AsDuration(),
+		locations:         newTokenLocations(c), forwardToken: c.GetForward(), clearRoute: c.GetClearRouteCache(),
+		payloadMetadataKey: c.GetPayloadInMetadata(), headerMetadataKey: c.GetHeaderInMetadata(),
+		failedStatusKey: c.GetFailedStatusInMetadata(),
 	}
 	if s := c.GetSubjects(); s != nil {
 		names, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{s}})
@@ -98,7 +101,8 @@ func newProvider(c *jwtv3.JwtProvider, m *sharedState) (p *provider, notes []str
 		if p.localKeys, err = parseJWKS(text); err != nil { // requests without a token go on
 			notes = append(notes, "local_jwks: all tokens will be rejected: "+err.Error())
 		} else if reason := p.localKeys.placeholderReason(); reason != "" {
-			notes = append(notes, "local_jwks: all tokens from issuer "+strconv.Quote(p.issuer)+" will be rejected: "+reason)
+			notes = append(notes,
+				"local_jwks: all tokens from issuer "+strconv.Quote(p.issuer)+" will be rejected: "+reason)
 		}
 	}
 	return p, notes, nil
@@ -163,7 +167,9 @@ func (p *provider) verifyToken(c *requestCheck, f *extractedToken, wanted audien
 }
 
 // allows checks what a token says of itself, at each use.
-func (p *provider) validateClaims(c *requestCheck, f *extractedToken, t *registeredClaims, wanted audienceList) verifyStatus {
+func (p *provider) validateClaims(
+	c *requestCheck, f *extractedToken, t *registeredClaims, wanted audienceList,
+) verifyStatus {
 	if !f.allowsIssuer(t.issuer) {
 		return statusUnknownIssuer
 	}
@@ -198,7 +204,8 @@ func (p *provider) currentKeys(c *requestCheck) (*keySet, verifyStatus) {
 	}
 	set, err := p.fetcher.currentKeys(c.exchange, c.now, c.filter.counters)
 	if err != nil {
-		c.jwksFailure = "the waypoint could not fetch the JWKS from " + p.fetcher.scheme + "://" + p.fetcher.authority + p.fetcher.path
+		c.jwksFailure = "the waypoint could not fetch the JWKS from " + p.fetcher.scheme + "://" +
+			p.fetcher.authority + p.fetcher.path
 	}
 	return set, c.recordFetchResult(err)
 }

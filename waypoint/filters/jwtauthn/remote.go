@@ -53,8 +53,10 @@ func newJWKSSource(c *jwtv3.RemoteJwks) (s jwksSource, err error) {
 	}
 	s = jwksSource{
 		cluster: c.GetHttpUri().GetCluster(), scheme: at.Scheme, authority: at.Host, path: at.RequestURI(),
-		timeout: c.GetHttpUri().GetTimeout().AsDuration(), cacheDuration: xdsvalue.Duration(c.GetCacheDuration(), defaultCacheDuration),
-		asyncFetch: c.GetAsyncFetch() != nil, refetchDelay: max(xdsvalue.Duration(c.GetAsyncFetch().GetFailedRefetchDuration(), defaultRefetchDelay), time.Millisecond),
+		timeout:       c.GetHttpUri().GetTimeout().AsDuration(),
+		cacheDuration: xdsvalue.Duration(c.GetCacheDuration(), defaultCacheDuration),
+		asyncFetch:    c.GetAsyncFetch() != nil, refetchDelay: max(
+			xdsvalue.Duration(c.GetAsyncFetch().GetFailedRefetchDuration(), defaultRefetchDelay), time.Millisecond),
 	}
 	if s.timeout <= 0 {
 		s.timeout = defaultFetchTimeout
@@ -201,5 +203,8 @@ func (r *jwksFetcher) fetchOnce(ctx context.Context) (*fetchedJWKS, error) {
 	}
 	now := time.Now()
 	early := min(max(renewalLeadTime, r.cacheDuration/10), r.cacheDuration/2)
-	return &fetchedJWKS{set: set, bodyHash: sha256.Sum256(body), fetchedAt: now, renewAt: now.Add(r.cacheDuration - early), expiresAt: now.Add(r.cacheDuration)}, nil
+	return &fetchedJWKS{
+		set: set, bodyHash: sha256.Sum256(body), fetchedAt: now, renewAt: now.Add(r.cacheDuration - early),
+		expiresAt: now.Add(r.cacheDuration),
+	}, nil
 }

@@ -65,8 +65,15 @@ func newJWKSServer(t *testing.T, body string) (*jwksServer, *cluster.Manager) {
 	at := s.Listener.Addr().String()
 	const many = 1 << 30
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"keys": {
-		Name: "keys", CircuitBreakers: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
-		Endpoints: []*compiled.Endpoint{{Key: at, DisplayName: at, Address: netip.MustParseAddrPort(at), Weight: 1, Hops: []compiled.Hop{{Dial: at}}}},
+		Name: "keys", CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many,
+		},
+		Endpoints: []*compiled.Endpoint{
+			{
+				Key: at, DisplayName: at, Address: netip.MustParseAddrPort(at), Weight: 1,
+				Hops: []compiled.Hop{{Dial: at}},
+			},
+		},
 	}}})
 	return s, m
 }
@@ -111,7 +118,8 @@ func TestUnknownKeyTriggersRefetch(t *testing.T) {
 	f := w.buildFilter(t, remoteProviderJSON(""), "")
 	rotated := bearerHeader(w.sign(t, "ES256", `{"iss":"me"}`))
 	for range 3 {
-		if got := runFilter(f, New("GET", "/", rotated)); got != "401 "+statusUnknownKey.String() || s.requestCount.Load() != 1 {
+		if got := runFilter(f, New("GET", "/", rotated)); got != "401 "+statusUnknownKey.String() ||
+			s.requestCount.Load() != 1 {
 			t.Fatalf("%q after %d fetches", got, s.requestCount.Load())
 		}
 	}
@@ -144,7 +152,8 @@ func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 	for _, body := range []string{"", "{", `{"keys":[]}`, "<html>", strings.Repeat("[", 10_000)} {
 		s, clusters := newJWKSServer(t, body)
 		w := newTestEnv(clusters)
-		f := w.buildFilter(t, remoteProviderJSON(""), `,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
+		f := w.buildFilter(t, remoteProviderJSON(""),
+			`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
 		soleFetcher(f).refetchDelay = time.Hour // until the test ends it
 		token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 		for range 3 {
@@ -197,7 +206,8 @@ func TestSlowJWKSEndpoint(t *testing.T) {
 	s, clusters := newJWKSServer(t, "")
 	w := newTestEnv(clusters)
 	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
-	f := w.buildFilter(t, remoteProviderJSON(`,"retry_policy":{"num_retries":3,"retry_back_off":{"base_interval":"0.001s"}}`), "")
+	f := w.buildFilter(t,
+		remoteProviderJSON(`,"retry_policy":{"num_retries":3,"retry_back_off":{"base_interval":"0.001s"}}`), "")
 	if runFilter(f, New("GET", "/", token)); s.requestCount.Load() != 4 {
 		t.Errorf("%d attempts", s.requestCount.Load())
 	}
@@ -219,7 +229,8 @@ func TestSlowJWKSEndpoint(t *testing.T) {
 func TestBackgroundFetch(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
 	w := newTestEnv(clusters)
-	f := w.buildFilter(t, remoteProviderJSON(`,"async_fetch":{"failed_refetch_duration":"0.001s"},"cache_duration":"0.01s"`), "")
+	f := w.buildFilter(t,
+		remoteProviderJSON(`,"async_fetch":{"failed_refetch_duration":"0.001s"},"cache_duration":"0.01s"`), "")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for s.requestCount.Load() < 3 && ctx.Err() == nil {
@@ -253,7 +264,9 @@ func TestUnsupportedKeysAreSkipped(t *testing.T) {
 	if err := json.Unmarshal([]byte(sharedTestIssuer().jwksJSON(t, "RS256", "ES256")), &set); err != nil {
 		t.Fatal(err)
 	}
-	set.Keys = append(set.Keys, map[string]any{"kty": "AKP"}, map[string]any{"kty": "EC", "crv": "P-256", "x": "AA", "y": "AA"}, map[string]any{"kty": "RSA", "alg": "ES256", "n": "AQAB", "e": "AQAB"})
+	set.Keys = append(set.Keys, map[string]any{"kty": "AKP"},
+		map[string]any{"kty": "EC", "crv": "P-256", "x": "AA", "y": "AA"},
+		map[string]any{"kty": "RSA", "alg": "ES256", "n": "AQAB", "e": "AQAB"})
 	set.Keys[0]["x5c"] = []string{"a certificate that is out of date"}
 	delete(set.Keys[1], "crv")
 	text, _ := json.Marshal(map[string]any{"keys": set.Keys})

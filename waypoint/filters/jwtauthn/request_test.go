@@ -19,7 +19,10 @@ import (
 func wantCounters(t *testing.T, stats *metrics.Stats, want string) {
 	t.Helper()
 	var all []string
-	for _, name := range []string{"allowed", "denied", "cors_preflight_bypassed", "jwks_fetch_success", "jwks_fetch_failed", "jwt_cache_hit", "jwt_cache_miss"} {
+	for _, name := range []string{
+		"allowed", "denied", "cors_preflight_bypassed", "jwks_fetch_success", "jwks_fetch_failed", "jwt_cache_hit",
+		"jwt_cache_miss",
+	} {
 		if n, _ := stats.Lookup("http.jwt_authn." + name); n != 0 {
 			all = append(all, fmt.Sprint(name, " ", n))
 		}
@@ -32,13 +35,15 @@ func wantCounters(t *testing.T, stats *metrics.Stats, want string) {
 // withSecret is a provider with these fields, for the keys HS256 of an issuer.
 func (w *testEnv) hmacProviderJSON(t *testing.T, issuer, fields string) string {
 	t.Helper()
-	return `{"issuer":"` + issuer + `","local_jwks":{"inline_string":` + strconv.Quote(w.jwksJSON(t, "HS256")) + `}` + fields + `}`
+	return `{"issuer":"` + issuer + `","local_jwks":{"inline_string":` + strconv.Quote(w.jwksJSON(t, "HS256")) +
+		`}` + fields + `}`
 }
 
 // requiring is a filter with these providers, and one requirement for all requests.
 func (w *testEnv) filterRequiring(t *testing.T, providers, requires string) filter.HTTP {
 	t.Helper()
-	return MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{`+providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+requires+`}]}`))
+	return MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{},
+		`{"providers":{`+providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+requires+`}]}`))
 }
 
 // Each request is counted once. A preflight is an OPTIONS with both of its headers: anything else needs its token.
@@ -66,7 +71,8 @@ func TestCounters(t *testing.T) {
 			}
 			SetPerRoute(x, route)
 		}
-		if got := runFilter(w.buildFilter(t, w.hmacProviderJSON(t, "me", ""), `,"bypass_cors_preflight":true`), x); (got == "") != strings.HasPrefix(c.want, "allowed") {
+		if got := runFilter(w.buildFilter(t, w.hmacProviderJSON(t, "me", ""), `,"bypass_cors_preflight":true`),
+			x); (got == "") != strings.HasPrefix(c.want, "allowed") {
 			t.Errorf("%+v: %q", c, got)
 		}
 		wantCounters(t, w.stats, c.want)
@@ -81,7 +87,8 @@ func TestForgedClaimHeadersAreRemoved(t *testing.T) {
 	for name, forged := range map[string]bool{"x-all": true, "x-sub": true, "x-other": false} {
 		x := New("GET", "/", name+": 1")
 		got := runFilter(f, x)
-		if _, there := x.Request.Get(name); got != "" || there == forged || (CallbacksOf(x).ClearRouteCalls == 1) != forged {
+		if _, there := x.Request.Get(name); got != "" || there == forged ||
+			(CallbacksOf(x).ClearRouteCalls == 1) != forged {
 			t.Errorf("%s: %q, there %t, route chosen anew %d times", name, got, there, CallbacksOf(x).ClearRouteCalls)
 		}
 	}
@@ -90,7 +97,8 @@ func TestForgedClaimHeadersAreRemoved(t *testing.T) {
 // A provider that is asked twice about a token fills its headers once.
 func TestClaimHeadersAreSetOnce(t *testing.T) {
 	w := newTestEnv(nil)
-	f := w.filterRequiring(t, `"p":`+w.hmacProviderJSON(t, "me", `,"forward":true,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`),
+	f := w.filterRequiring(t, `"p":`+
+		w.hmacProviderJSON(t, "me", `,"forward":true,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`),
 		`{"requires_all":{"requirements":[{"provider_name":"p"},{"provider_name":"p"}]}}`)
 	x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me","sub":"joe"}`)))
 	got := runFilter(f, x)
@@ -124,7 +132,8 @@ func TestTokenTimeClaims(t *testing.T) {
 	} {
 		x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me",`+c.claims+`}`)))
 		x.Record.Start = time.Unix(c.now, 0)
-		if got := runFilter(w.buildFilter(t, w.hmacProviderJSON(t, "me", c.fields), ""), x); got != outcomeForStatus(c.want) {
+		if got := runFilter(w.buildFilter(t, w.hmacProviderJSON(t, "me", c.fields), ""),
+			x); got != outcomeForStatus(c.want) {
 			t.Errorf("%s%s at %d: %q, want %v", c.claims, c.fields, c.now, got, c.want)
 		}
 	}
@@ -141,21 +150,29 @@ func outcomeForStatus(s verifyStatus) string {
 // Of several providers that refuse, the client hears what is wrong with a token rather than that it is another issuer's, and that rather than that there is none.
 func TestFailureStatusPrecedence(t *testing.T) {
 	w := newTestEnv(nil)
-	providers := `"p":` + w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-p"}]`) + `,"q":` + w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-q"}]`)
+	providers := `"p":` + w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-p"}]`) + `,"q":` +
+		w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-q"}]`)
 	tokens := map[verifyStatus]string{
-		statusExpired: w.sign(t, "HS256", `{"iss":"me","exp":1}`), statusUnknownIssuer: w.sign(t, "HS256", `{"iss":"you"}`), statusBadFormat: "x", statusValid: w.sign(t, "HS256", `{"iss":"me"}`),
+		statusExpired:       w.sign(t, "HS256", `{"iss":"me","exp":1}`),
+		statusUnknownIssuer: w.sign(t, "HS256", `{"iss":"you"}`), statusBadFormat: "x",
+		statusValid: w.sign(t, "HS256", `{"iss":"me"}`),
 	}
-	const either, whatever = `{"requires_any":{"requirements":[{"provider_name":"p"},{"provider_name":"q"}]}}`, `{"allow_missing":{}}`
+	const either, whatever = `{"requires_any":{"requirements":[{"provider_name":"p"},{"provider_name":"q"}]}}`,
+		`{"allow_missing":{}}`
 	for _, c := range []struct {
 		requires   string
 		p, q, want verifyStatus
 	}{
-		{either, statusExpired, statusUnknownIssuer, statusExpired}, {either, statusUnknownIssuer, statusExpired, statusExpired},
+		{either, statusExpired, statusUnknownIssuer, statusExpired},
+		{either, statusUnknownIssuer, statusExpired, statusExpired},
 		{either, statusExpired, statusMissing, statusExpired}, {either, statusMissing, statusExpired, statusExpired},
-		{either, statusUnknownIssuer, statusMissing, statusUnknownIssuer}, {either, statusMissing, statusUnknownIssuer, statusUnknownIssuer},
+		{either, statusUnknownIssuer, statusMissing, statusUnknownIssuer},
+		{either, statusMissing, statusUnknownIssuer, statusUnknownIssuer},
 		{either, statusExpired, statusBadFormat, statusBadFormat}, {either, statusValid, statusExpired, statusValid},
 		// The last token is looked at first, and its fault is told.
-		{whatever, statusExpired, statusBadFormat, statusBadFormat}, {whatever, statusBadFormat, statusExpired, statusExpired}, {whatever, statusExpired, statusValid, statusExpired},
+		{whatever, statusExpired, statusBadFormat, statusBadFormat},
+		{whatever, statusBadFormat, statusExpired, statusExpired},
+		{whatever, statusExpired, statusValid, statusExpired},
 	} {
 		x := New("GET", "/")
 		for name, s := range map[string]verifyStatus{"x-p": c.p, "x-q": c.q} {
@@ -187,7 +204,10 @@ func TestFailedStatusInMetadata(t *testing.T) {
 		{one, tried, w.sign(t, "HS384", `{"iss":"me"}`), "32 Jwks doesn't have key to match kid or alg from Jwt"},
 		{one, tried, w.sign(t, "HS256", `{"iss":"me"}`), ""},
 		{one, tried, "", ""},
-		{`"p":{"local_jwks":{"inline_string":"{}"},"failed_status_in_metadata":"failed"}`, required, others, "31 Jwks doesn't have any valid public key"},
+		{
+			`"p":{"local_jwks":{"inline_string":"{}"},"failed_status_in_metadata":"failed"}`, required, others,
+			"31 Jwks doesn't have any valid public key",
+		},
 		{`"p":` + w.hmacProviderJSON(t, "me", ""), required, old, ""},
 	} {
 		x := New("GET", "/")
@@ -197,7 +217,8 @@ func TestFailedStatusInMetadata(t *testing.T) {
 		w.filterRequiring(t, c.providers, c.requires).Request(x)
 		got := ""
 		if x.Metadata.Struct(metadataNamespace) != nil {
-			got = fmt.Sprint(x.Metadata.Get(metadataNamespace, "failed", "code").GetNumberValue(), " ", x.Metadata.Get(metadataNamespace, "failed", "message").GetStringValue())
+			got = fmt.Sprint(x.Metadata.Get(metadataNamespace, "failed", "code").GetNumberValue(), " ",
+				x.Metadata.Get(metadataNamespace, "failed", "message").GetStringValue())
 		}
 		if got != c.want {
 			t.Errorf("%s, token %q: %q, want %q", c.requires, c.token, got, c.want)
@@ -219,7 +240,9 @@ func TestProvidersShareTokenLocations(t *testing.T) {
 	}
 	var got []string
 	for _, l := range newTokenLocations(providers...) {
-		place := []string{locationHeader: "header", locationQuery: "query", locationCookie: "cookie"}[l.kind] + " " + l.name + l.prefix + ": "
+		place := []string{
+			locationHeader: "header", locationQuery: "query", locationCookie: "cookie",
+		}[l.kind] + " " + l.name + l.prefix + ": "
 		for _, issuer := range []string{"a", "b", "c", "d"} {
 			if l.allowsIssuer(issuer) {
 				place += issuer
@@ -227,7 +250,8 @@ func TestProvidersShareTokenLocations(t *testing.T) {
 		}
 		got = append(got, place)
 	}
-	if got, want := strings.Join(got, ", "), "header s: d, header t: a, header tx: a, query t: ad, query u: abcd, cookie s: b, cookie t: ac"; got != want {
+	if got, want := strings.Join(got, ", "),
+		"header s: d, header t: a, header tx: a, query t: ad, query u: abcd, cookie s: b, cookie t: ac"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }
@@ -236,7 +260,8 @@ func TestProvidersShareTokenLocations(t *testing.T) {
 func TestPayloadHeaderPadding(t *testing.T) {
 	w := newTestEnv(nil)
 	for padded, encoding := range map[bool]*base64.Encoding{true: base64.URLEncoding, false: base64.RawURLEncoding} {
-		f := w.buildFilter(t, w.hmacProviderJSON(t, "me", `,"forward_payload_header":"x-all","pad_forward_payload_header":`+strconv.FormatBool(padded)), "")
+		f := w.buildFilter(t, w.hmacProviderJSON(t, "me",
+			`,"forward_payload_header":"x-all","pad_forward_payload_header":`+strconv.FormatBool(padded)), "")
 		for spaces := range 3 {
 			claims := `{"iss":"me"}` + strings.Repeat(" ", spaces)
 			x := New("GET", "/", bearerHeader(w.sign(t, "HS256", claims)))
@@ -251,7 +276,9 @@ func TestPayloadHeaderPadding(t *testing.T) {
 // A claim may have blanks and tabs in a header, but no other control character. One that is empty, or null, makes no header.
 func TestClaimHeaderValueValidation(t *testing.T) {
 	w := newTestEnv(nil)
-	f := w.buildFilter(t, w.hmacProviderJSON(t, "me", `,"claim_to_headers":[{"header_name":"x-a","claim_path":[{"key":"a"}]},{"header_name":"x-b","claim_name":"a"}]`), "")
+	f := w.buildFilter(t,
+		w.hmacProviderJSON(t, "me",
+			`,"claim_to_headers":[{"header_name":"x-a","claim_path":[{"key":"a"}]},{"header_name":"x-b","claim_name":"a"}]`), "")
 	const none, invalid = "none", "503 invalid header value for: x-a"
 	for claim, want := range map[string]string{
 		`"a b\tc~é"`: "a b\tc~é", `0`: "0", `1234`: "1234", `0.5`: "0.500000", `-1`: "-1.000000", `false`: "false",
@@ -273,7 +300,8 @@ func TestClaimHeaderValueValidation(t *testing.T) {
 // A claim for a header that cannot be set goes nowhere.
 func TestClaimForReservedHeaderIsDropped(t *testing.T) {
 	w := newTestEnv(nil)
-	f := w.buildFilter(t, w.hmacProviderJSON(t, "me", `,"claim_to_headers":[{"header_name":"host","claim_name":"iss"}]`), "")
+	f := w.buildFilter(t,
+		w.hmacProviderJSON(t, "me", `,"claim_to_headers":[{"header_name":"host","claim_name":"iss"}]`), "")
 	x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me"}`)))
 	if got := runFilter(f, x); got != "" || x.Request.Fields.Len() != 0 {
 		t.Errorf("%q, with %d headers", got, x.Request.Fields.Len())

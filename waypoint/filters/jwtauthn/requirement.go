@@ -42,7 +42,8 @@ func (f *httpFilter) compileRequirement(c *jwtv3.JwtRequirement) (r requirement,
 	case *jwtv3.JwtRequirement_ProviderName:
 		return f.compileProviderRequirement(t.ProviderName, nil)
 	case *jwtv3.JwtRequirement_ProviderAndAudiences:
-		return f.compileProviderRequirement(t.ProviderAndAudiences.GetProviderName(), t.ProviderAndAudiences.GetAudiences())
+		return f.compileProviderRequirement(t.ProviderAndAudiences.GetProviderName(),
+			t.ProviderAndAudiences.GetAudiences())
 	case *jwtv3.JwtRequirement_AllowMissing:
 		return requirement{kind: requireIfPresent}, nil
 	case *jwtv3.JwtRequirement_AllowMissingOrFailed:
@@ -54,7 +55,8 @@ func (f *httpFilter) compileRequirement(c *jwtv3.JwtRequirement) (r requirement,
 	case *jwtv3.JwtRequirement_RequiresAny:
 		return f.compileRequiresAny(t.RequiresAny.GetRequirements())
 	case *jwtv3.JwtRequirement_ExtractOnlyWithoutValidation:
-		return r, errors.New("extract_only_without_validation: not supported, because policies would trust unverified tokens")
+		return r, errors.New(
+			"extract_only_without_validation: not supported, because policies would trust unverified tokens")
 	}
 	return r, fmt.Errorf("unsupported requirement type %T", c.GetRequiresType())
 }
@@ -205,9 +207,10 @@ func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 // fail notes a status in the metadata, if the provider wants that. nil: nobody does.
 func (c *requestCheck) recordFailure(p *provider, s verifyStatus) verifyStatus {
 	if p != nil && p.failedStatusKey != "" {
-		c.exchange.Metadata.Set(metadataNamespace, p.failedStatusKey, structpb.NewStructValue(&structpb.Struct{Fields: map[string]*structpb.Value{
-			"code": structpb.NewNumberValue(float64(s)), "message": structpb.NewStringValue(s.String()),
-		}}))
+		c.exchange.Metadata.Set(metadataNamespace, p.failedStatusKey,
+			structpb.NewStructValue(&structpb.Struct{Fields: map[string]*structpb.Value{
+				"code": structpb.NewNumberValue(float64(s)), "message": structpb.NewStringValue(s.String()),
+			}}))
 	}
 	return s
 }

@@ -11,7 +11,10 @@ import (
 
 // How keys are fetched, by the fields of remote_jwks. What is not set has Envoy's defaults.
 func TestNewJWKSSource(t *testing.T) {
-	plain := jwksSource{cluster: "c", scheme: "https", authority: "keys:1", path: "/k?a=1", timeout: defaultFetchTimeout, cacheDuration: defaultCacheDuration, refetchDelay: defaultRefetchDelay}
+	plain := jwksSource{
+		cluster: "c", scheme: "https", authority: "keys:1", path: "/k?a=1", timeout: defaultFetchTimeout,
+		cacheDuration: defaultCacheDuration, refetchDelay: defaultRefetchDelay,
+	}
 	with := func(change func(*jwksSource)) jwksSource {
 		s := plain
 		change(&s)
@@ -21,10 +24,18 @@ func TestNewJWKSSource(t *testing.T) {
 		``:                       plain,
 		`,"cache_duration":"7s"`: with(func(s *jwksSource) { s.cacheDuration = 7 * time.Second }),
 		`,"async_fetch":{}`:      with(func(s *jwksSource) { s.asyncFetch = true }),
-		`,"async_fetch":{"failed_refetch_duration":"3s"}`: with(func(s *jwksSource) { s.asyncFetch, s.refetchDelay = true, 3*time.Second }),
-		`,"async_fetch":{"failed_refetch_duration":"0s"}`: with(func(s *jwksSource) { s.asyncFetch, s.refetchDelay = true, time.Millisecond }),
-		`,"retry_policy":{}`:                              with(func(s *jwksSource) { s.maxRetries, s.baseBackoff, s.maxBackoff = 1, time.Second, 10*time.Second }),
-		`,"retry_policy":{"num_retries":0}`:               with(func(s *jwksSource) { s.maxRetries, s.baseBackoff, s.maxBackoff = 0, time.Second, 10*time.Second }),
+		`,"async_fetch":{"failed_refetch_duration":"3s"}`: with(func(s *jwksSource) {
+			s.asyncFetch, s.refetchDelay = true, 3*time.Second
+		}),
+		`,"async_fetch":{"failed_refetch_duration":"0s"}`: with(func(s *jwksSource) {
+			s.asyncFetch, s.refetchDelay = true, time.Millisecond
+		}),
+		`,"retry_policy":{}`: with(func(s *jwksSource) {
+			s.maxRetries, s.baseBackoff, s.maxBackoff = 1, time.Second, 10*time.Second
+		}),
+		`,"retry_policy":{"num_retries":0}`: with(func(s *jwksSource) {
+			s.maxRetries, s.baseBackoff, s.maxBackoff = 0, time.Second, 10*time.Second
+		}),
 		`,"retry_policy":{"num_retries":4,"retry_back_off":{"base_interval":"0.2s"}}`: with(func(s *jwksSource) {
 			s.maxRetries, s.baseBackoff, s.maxBackoff = 4, 200*time.Millisecond, 2*time.Second
 		}),
@@ -32,18 +43,22 @@ func TestNewJWKSSource(t *testing.T) {
 			s.maxRetries, s.baseBackoff, s.maxBackoff = 1, 200*time.Millisecond, 300*time.Millisecond
 		}),
 	} {
-		got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{}, `{"http_uri":{"uri":"https://keys:1/k?a=1","cluster":"c"}`+fields+`}`))
+		got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{},
+			`{"http_uri":{"uri":"https://keys:1/k?a=1","cluster":"c"}`+fields+`}`))
 		if err != nil || got != want {
 			t.Errorf("%s: %+v %v, want %+v", fields, got, err, want)
 		}
 	}
 	for timeout, want := range map[string]time.Duration{"2s": 2 * time.Second, "0s": defaultFetchTimeout} {
-		if got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{}, `{"http_uri":{"uri":"https://keys","cluster":"c","timeout":"`+timeout+`"}}`)); err != nil || got.timeout != want {
+		if got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{},
+			`{"http_uri":{"uri":"https://keys","cluster":"c","timeout":"`+timeout+`"}}`)); err != nil ||
+			got.timeout != want {
 			t.Errorf("timeout %s: %v %v", timeout, got.timeout, err)
 		}
 	}
 	for _, uri := range []string{"", "keys", "/keys", "ftp://keys/", "http:///keys", "http://[keys/"} {
-		if got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{}, `{"http_uri":{"uri":"`+uri+`","cluster":"c"}}`)); err == nil {
+		if got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{},
+			`{"http_uri":{"uri":"`+uri+`","cluster":"c"}}`)); err == nil {
 			t.Errorf("%q: %+v", uri, got)
 		}
 	}

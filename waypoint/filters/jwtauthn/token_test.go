@@ -94,7 +94,8 @@ func TestKeyMatchingByKidAndAlg(t *testing.T) {
 // A token that names a key is not verified by another one of the set. One that names none may be any key's.
 func TestKidRestrictsVerificationKey(t *testing.T) {
 	i := sharedTestIssuer()
-	set, err := parseJWKS([]byte(`{"keys":[{"kty":"oct","kid":"a","k":"` + strings.Repeat("A", 44) + `"},` + strings.TrimPrefix(i.jwksJSON(t, "HS256"), `{"keys":[`)))
+	set, err := parseJWKS([]byte(`{"keys":[{"kty":"oct","kid":"a","k":"` + strings.Repeat("A", 44) + `"},` +
+		strings.TrimPrefix(i.jwksJSON(t, "HS256"), `{"keys":[`)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +126,8 @@ func TestUnusableKeyErrors(t *testing.T) {
 		{"RS256", map[string]any{"e": "AA"}, "bad e value"},
 		{"HS256", map[string]any{"k": "="}, "keys[0]: "},
 	} {
-		if _, err := parseJWKS(modifiedJWKS(t, c.alg, c.members)); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := parseJWKS(modifiedJWKS(t, c.alg, c.members)); err == nil ||
+			!strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s %v: %v, want %s", c.alg, c.members, err, c.want)
 		}
 	}
@@ -184,9 +186,11 @@ func TestRejectionReasonIncludesClaims(t *testing.T) {
 	w := newTestEnv(nil)
 	f := w.buildFilter(t, w.providerJSON(t, ""), "")
 	for token, want := range map[string]string{
-		w.sign(t, "HS256", `{"iss":"me"}`):            `Jwks doesn't have key to match kid or alg from Jwt; issuer "me"`,
-		w.sign(t, "HS256", `{"iss":"me","exp":1}`):    `Jwt is expired since 1970-01-01 00:00:01 UTC; issuer "me"`,
-		w.sign(t, "HS256", `{"iss":"me","nbf":1e18}`): `Jwt not yet valid, valid from 36812-02-20 00:36:16 UTC; issuer "me"`, // dates end there
+		w.sign(t, "HS256",
+			`{"iss":"me"}`): `Jwks doesn't have key to match kid or alg from Jwt; issuer "me"`,
+		w.sign(t, "HS256", `{"iss":"me","exp":1}`): `Jwt is expired since 1970-01-01 00:00:01 UTC; issuer "me"`,
+		w.sign(t, "HS256",
+			`{"iss":"me","nbf":1e18}`): `Jwt not yet valid, valid from 36812-02-20 00:36:16 UTC; issuer "me"`, // dates end there
 	} {
 		x := New("GET", "/", bearerHeader(token))
 		f.Request(x)

@@ -15,7 +15,9 @@ type limiterCache struct {
 }
 
 func (m *limiterCache) getOrCreateSet(key string) *limiterSet {
-	p, _ := m.GetOrCreate(key, func() (*limiterSet, error) { return &limiterSet{byKey: map[limiterKey]*limiter{}}, nil })
+	p, _ := m.GetOrCreate(key, func() (*limiterSet, error) {
+		return &limiterSet{byKey: map[limiterKey]*limiter{}}, nil
+	})
 	return p
 }
 

@@ -13,10 +13,13 @@ import (
 func perConnectionConfig(n int) string {
 	var b strings.Builder
 	for i := range n {
-		fmt.Fprintf(&b, `{"entries":[{"key":"path","value":"/%d"}],"token_bucket":{"max_tokens":1,"fill_interval":"60s"}},`, i)
+		fmt.Fprintf(&b,
+			`{"entries":[{"key":"path","value":"/%d"}],"token_bucket":{"max_tokens":1,"fill_interval":"60s"}},`, i)
 	}
 	b.WriteString(`{"entries":[{"key":"user"}],"token_bucket":{"max_tokens":1,"fill_interval":"60s"}}`)
-	return twoTokenBucket + `,` + alwaysEnforced + `,"local_rate_limit_per_downstream_connection":true,"max_dynamic_descriptors":1000,"descriptors":[` + b.String() + `],"rate_limits":` + rateLimitsConfig
+	return twoTokenBucket + `,` + alwaysEnforced +
+		`,"local_rate_limit_per_downstream_connection":true,"max_dynamic_descriptors":1000,"descriptors":[` +
+		b.String() + `],"rate_limits":` + rateLimitsConfig
 }
 
 func requestFromConn(conn uint64, headers ...string) func() *filter.Exchange {
@@ -44,7 +47,8 @@ func TestPerConnectionMemoryIsBounded(t *testing.T) {
 		}
 		w.expect(sendRequests(1, f, requestFromConn(id+1, "x-user", "499")), "429")
 	}
-	if used, counted := heapAlloc()-before, f.settings.limiters.connBytes.Load(); used > 2*maxConnBytes || counted > maxConnBytes || counted < maxConnBytes/2 {
+	if used, counted := heapAlloc()-before, f.settings.limiters.connBytes.Load(); used > 2*maxConnBytes ||
+		counted > maxConnBytes || counted < maxConnBytes/2 {
 		t.Errorf("300 connections with 500 users each take %d bytes, and %d are counted", used, counted)
 	}
 	runtime.KeepAlive(f)

@@ -103,19 +103,22 @@ type settings struct {
 
 func (s *sharedState) compile(location string, c *localv3.LocalRateLimit) (*settings, error) {
 	if c.GetLocalClusterRateLimit() != nil {
-		return nil, errors.New("local_cluster_rate_limit: not supported; each waypoint replica has its own token bucket")
+		return nil, errors.New(
+			"local_cluster_rate_limit: not supported; each waypoint replica has its own token bucket")
 	}
 	counter := func(name string) *metrics.Counter {
 		return s.Stats.EnvoyCounter(c.GetStatPrefix() + ".http_local_rate_limit." + name)
 	}
 	out := &settings{
-		enabled: callout.RuntimeFraction(c.GetFilterEnabled(), callout.Fraction{}), enforced: callout.RuntimeFraction(c.GetFilterEnforced(), callout.Fraction{}),
+		enabled:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.Fraction{}),
+		enforced:      callout.RuntimeFraction(c.GetFilterEnforced(), callout.Fraction{}),
 		perConnection: c.GetLocalRateLimitPerDownstreamConnection(),
 		stage:         c.GetStage(), status: http.StatusTooManyRequests,
 		sendLimitHeaders: c.GetEnableXRatelimitHeaders() == ratelimitv3.XRateLimitHeadersRFCVersion_DRAFT_VERSION_03,
 		sendRetryAfter:   c.GetEnableRetryAfterHeader(),
-		enabledCount:     counter("enabled"), okCount: counter("ok"), limitedCount: counter("rate_limited"), enforcedCount: counter("enforced"),
-		shadowCount: counter("shadow_mode"),
+		enabledCount:     counter("enabled"), okCount: counter("ok"), limitedCount: counter("rate_limited"),
+		enforcedCount: counter("enforced"),
+		shadowCount:   counter("shadow_mode"),
 	}
 	if code := c.GetStatus().GetCode(); code >= http.StatusBadRequest {
 		out.status = int(code)
@@ -144,7 +147,8 @@ func (s *sharedState) compile(location string, c *localv3.LocalRateLimit) (*sett
 func (s *settings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o route.Options) error {
 	for i, l := range c.GetRateLimits() {
 		if l.GetHitsAddend().GetIsNegativeHits() { // as in Envoy
-			return fmt.Errorf("rate_limits[%d].hits_addend.is_negative_hits: only supported with a global rate limit service", i)
+			return fmt.Errorf(
+				"rate_limits[%d].hits_addend.is_negative_hits: only supported with a global rate limit service", i)
 		}
 	}
 	var notes [3][]string
@@ -152,10 +156,12 @@ func (s *settings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o route.Op
 	if s.rateLimits, notes[0], err = route.CompileRateLimits(c.GetRateLimits(), o); err != nil {
 		return err
 	}
-	if s.responseHeaders, notes[1], err = route.CompileHeaders("response_headers", c.GetResponseHeadersToAdd(), o); err != nil {
+	if s.responseHeaders, notes[1], err = route.CompileHeaders("response_headers", c.GetResponseHeadersToAdd(),
+		o); err != nil {
 		return err
 	}
-	s.unenforcedHeaders, notes[2], err = route.CompileHeaders("request_headers", c.GetRequestHeadersToAddWhenNotEnforced(), o)
+	s.unenforcedHeaders, notes[2], err = route.CompileHeaders("request_headers",
+		c.GetRequestHeadersToAddWhenNotEnforced(), o)
 	for _, n := range notes {
 		s.NoteList = append(s.NoteList, n...)
 	}
@@ -164,7 +170,10 @@ func (s *settings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o route.Op
 
 func newLimitConfig(c *localv3.LocalRateLimit) (*limitConfig, error) {
 	const defaultMaxDynamic = 20 // Envoy's max_dynamic_descriptors
-	p := &limitConfig{maxDynamicBuckets: xdsvalue.Or(c.GetMaxDynamicDescriptors(), defaultMaxDynamic), alwaysConsumeDefault: xdsvalue.Or(c.GetAlwaysConsumeDefaultTokenBucket(), true)}
+	p := &limitConfig{
+		maxDynamicBuckets:    xdsvalue.Or(c.GetMaxDynamicDescriptors(), defaultMaxDynamic),
+		alwaysConsumeDefault: xdsvalue.Or(c.GetAlwaysConsumeDefaultTokenBucket(), true),
+	}
 	if b := c.GetTokenBucket(); b != nil {
 		all, err := newBucketConfig(b)
 		if err != nil {
@@ -178,7 +187,8 @@ func newLimitConfig(c *localv3.LocalRateLimit) (*limitConfig, error) {
 // find returns the place of the configuration's buckets. What says nothing of them may change without a new one.
 func (s *sharedState) limitersFor(location string, c *localv3.LocalRateLimit) (*limiterSet, error) {
 	bucketFields := &localv3.LocalRateLimit{
-		TokenBucket: c.GetTokenBucket(), Descriptors: c.GetDescriptors(), MaxDynamicDescriptors: c.GetMaxDynamicDescriptors(),
+		TokenBucket: c.GetTokenBucket(), Descriptors: c.GetDescriptors(),
+		MaxDynamicDescriptors:           c.GetMaxDynamicDescriptors(),
 		AlwaysConsumeDefaultTokenBucket: c.GetAlwaysConsumeDefaultTokenBucket(),
 	}
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(bucketFields)
@@ -207,7 +217,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		w.connID = x.Conn.ID
 	}
 	v := s.limiters.limiterFor(w, s.limitConfig, now).take(s.descriptors(x), now)
-	if v.bucket != nil && (v.headers == route.LimitHeadersOn || v.headers == route.LimitHeadersDefault && s.sendLimitHeaders) {
+	if v.bucket != nil &&
+		(v.headers == route.LimitHeadersOn || v.headers == route.LimitHeadersDefault && s.sendLimitHeaders) {
 		x.SetLocal(f, v.bucket)
 	}
 	if !v.limited && !v.shadow {
@@ -225,7 +236,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	s.enforcedCount.Inc()
 	return x.Reply(filter.Reply{
-		Status: s.status, GRPCStatus: s.grpcStatus, Body: "local_rate_limited", Details: "local_rate_limited", Flag: telemetry.FlagRateLimited,
+		Status: s.status, GRPCStatus: s.grpcStatus, Body: "local_rate_limited", Details: "local_rate_limited",
+		Flag:    telemetry.FlagRateLimited,
 		Headers: s.replyHeaders(x, v.bucket, now), Cause: failures.RateLimited,
 	})
 }

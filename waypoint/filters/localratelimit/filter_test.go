@@ -50,12 +50,14 @@ func newFixture(t testing.TB) *fixture {
 
 func (w *fixture) buildFilter(config string) *httpFilter {
 	w.t.Helper()
-	return MustCompile(w.t, w.compiler, filterName, ParseJSON(w.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`)).(*httpFilter)
+	return MustCompile(w.t, w.compiler, filterName,
+		ParseJSON(w.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`)).(*httpFilter)
 }
 
 func (w *fixture) buildRouteConfig(place, config string) any {
 	w.t.Helper()
-	r, err := w.compiler.NewRouteAt(place, ParseJSON(w.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`))
+	r, err := w.compiler.NewRouteAt(place,
+		ParseJSON(w.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`))
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -149,7 +151,8 @@ func TestDefaultsLimitNothing(t *testing.T) {
 
 func TestNotEnforced(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(twoTokenBucket + `,"filter_enabled":{"default_value":{"numerator":100}},"filter_enforced":{"default_value":{"numerator":50}},
+	f := w.buildFilter(twoTokenBucket +
+		`,"filter_enabled":{"default_value":{"numerator":100}},"filter_enforced":{"default_value":{"numerator":50}},
 		"request_headers_to_add_when_not_enforced":[{"header":{"key":"x-limited","value":"yes"}}]`)
 	w.randomValues = []uint64{50, 49}
 	sendRequests(2, f, defaultRequest)
@@ -166,7 +169,8 @@ func TestNotEnforced(t *testing.T) {
 
 func TestCustomLocalReply(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced + `,"status":{"code":503},"rate_limited_as_resource_exhausted":true,
+	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced +
+		`,"status":{"code":503},"rate_limited_as_resource_exhausted":true,
 		"response_headers_to_add":[{"append":false,"header":{"key":"x-local-rate-limit","value":"%REQ(:method)%"}}]`)
 	w.expect(sendRequests(3, f, defaultRequest), "200 200 503 x-local-rate-limit=GET")
 	x := defaultRequest()
@@ -174,14 +178,17 @@ func TestCustomLocalReply(t *testing.T) {
 	if code, ok := x.TakeReply().GRPCStatus.Code(); !ok || code != 8 {
 		t.Errorf("gRPC status %d", code)
 	}
-	w.expect(sendRequests(1, w.buildFilter(twoTokenBucket+`,`+alwaysEnforced+`,"status":{"code":302}`), defaultRequest), "429") // a status below 400 is none; the bucket is the same
+	w.expect(sendRequests(1, w.buildFilter(twoTokenBucket+`,`+alwaysEnforced+`,"status":{"code":302}`), defaultRequest),
+		"429") // a status below 400 is none; the bucket is the same
 }
 
 func TestRateLimitHeaders(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced + `,"enable_x_ratelimit_headers":"DRAFT_VERSION_03","enable_retry_after_header":true`)
+	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced +
+		`,"enable_x_ratelimit_headers":"DRAFT_VERSION_03","enable_retry_after_header":true`)
 	const limit = "x-ratelimit-limit=2 x-ratelimit-remaining="
-	w.expect(sendRequests(3, f, defaultRequest), "200 "+limit+"1 x-ratelimit-reset=0 200 "+limit+"0 x-ratelimit-reset=30 429 retry-after=30 "+limit+"0 x-ratelimit-reset=30")
+	w.expect(sendRequests(3, f, defaultRequest), "200 "+limit+"1 x-ratelimit-reset=0 200 "+limit+
+		"0 x-ratelimit-reset=30 429 retry-after=30 "+limit+"0 x-ratelimit-reset=30")
 }
 
 // Chains share filters, and have buckets of their own.
@@ -217,7 +224,8 @@ func TestPerRouteBuckets(t *testing.T) {
 	w.expect(sendRequests(3, f, at(other)), "200 200 429")
 	w.expect(sendRequests(3, f, at(off)), "200 200 200")
 	w.expect(sendRequests(3, f, defaultRequest), "200 200 429")
-	if _, err := w.compiler.NewRouteAt("", ParseJSON(t, &localv3.LocalRateLimit{}, `{"stat_prefix":"x"}`)); err == nil || !strings.Contains(err.Error(), "token_bucket") {
+	if _, err := w.compiler.NewRouteAt("", ParseJSON(t, &localv3.LocalRateLimit{},
+		`{"stat_prefix":"x"}`)); err == nil || !strings.Contains(err.Error(), "token_bucket") {
 		t.Errorf("a route without a bucket: %v", err)
 	}
 }
@@ -232,7 +240,8 @@ func TestBucketsSurvivePush(t *testing.T) {
 	f2 := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced + `,"status":{"code":503}`)
 	r = w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket+`,`+alwaysEnforced)
 	w.expect(sendRequests(1, f2, defaultRequest)+" "+sendRequests(1, f2, onRoute), "503 429")
-	w.expect(sendRequests(1, w.buildFilter(`"token_bucket":{"max_tokens":3,"fill_interval":"60s"},`+alwaysEnforced), defaultRequest), "200")
+	w.expect(sendRequests(1, w.buildFilter(`"token_bucket":{"max_tokens":3,"fill_interval":"60s"},`+alwaysEnforced),
+		defaultRequest), "200")
 	runtime.KeepAlive(f) // the old configuration is in force until the new one is
 
 	// When nobody uses a configuration any more, its buckets go.
@@ -288,7 +297,8 @@ func TestDescriptors(t *testing.T) {
 		"rate_limits of the route":  descriptorsConfig,
 	} {
 		w := newFixture(t)
-		f := w.buildFilter(`"token_bucket":{"max_tokens":7,"fill_interval":"60s"},"max_dynamic_descriptors":2,` + alwaysEnforced + `,` + config)
+		f := w.buildFilter(`"token_bucket":{"max_tokens":7,"fill_interval":"60s"},"max_dynamic_descriptors":2,` +
+			alwaysEnforced + `,` + config)
 		with := func(headers ...string) func() *filter.Exchange {
 			return func() *filter.Exchange {
 				x := newRequest("a")
@@ -326,8 +336,9 @@ func TestDescriptors(t *testing.T) {
 // Of a limit with any value, those values are remembered that came last.
 func TestWildcardBucketsAreEvictedLRU(t *testing.T) {
 	w := newFixture(t)
-	f := w.buildFilter(`"token_bucket":{"max_tokens":1,"fill_interval":"60s"},"always_consume_default_token_bucket":false,"max_dynamic_descriptors":2,` +
-		alwaysEnforced + `,` + descriptorsConfig + `,"rate_limits":` + rateLimitsConfig)
+	f := w.buildFilter(
+		`"token_bucket":{"max_tokens":1,"fill_interval":"60s"},"always_consume_default_token_bucket":false,"max_dynamic_descriptors":2,` +
+			alwaysEnforced + `,` + descriptorsConfig + `,"rate_limits":` + rateLimitsConfig)
 	got := ""
 	for _, user := range strings.Fields("joe joe jim joe ann jim joe") {
 		x := newRequest("a", "x-user: "+user)
@@ -369,7 +380,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`"rate_limits":[{"hits_addend":{"number":1,"is_negative_hits":true},"actions":[{"remote_address":{}}]}]`:                                                                        "is_negative_hits",
 		`"response_headers_to_add":[{"header":{"key":":status","value":"200"}}]`:                                                                                                        "response_headers_to_add[0]",
 	} {
-		_, err := w.compiler.New(filterName, ParseJSON(t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`))
+		_, err := w.compiler.New(filterName,
+			ParseJSON(t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", config, err, want)
 		}
@@ -378,7 +390,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 
 func TestNoAllocation(t *testing.T) {
 	f := MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats()}), filterName, ParseJSON(t, &localv3.LocalRateLimit{},
-		`{"stat_prefix":"limit","token_bucket":{"max_tokens":1000000,"fill_interval":"1s"},`+alwaysEnforced+`,`+descriptorsConfig+`}`))
+		`{"stat_prefix":"limit","token_bucket":{"max_tokens":1000000,"fill_interval":"1s"},`+alwaysEnforced+`,`+
+			descriptorsConfig+`}`))
 	x := defaultRequest()
 	if n := testing.AllocsPerRun(100, func() {
 		f.Request(x)

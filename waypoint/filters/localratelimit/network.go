@@ -25,8 +25,9 @@ func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 			return nil, err
 		}
 		return &networkFilter{
-			Named: name, bucket: bucketForShareKey(shared, c.GetShareKey(), s), disabled: !callout.IsEnabled(c.GetRuntimeEnabled()),
-			limited: stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
+			Named: name, bucket: bucketForShareKey(shared, c.GetShareKey(), s),
+			disabled: !callout.IsEnabled(c.GetRuntimeEnabled()),
+			limited:  stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
 		}, nil
 	})
 }
@@ -58,5 +59,8 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 		return nil
 	}
 	f.limited.Inc()
-	return &filter.Denial{Details: "local_ratelimit_close_over_limit", Cause: failures.RateLimited, Reason: "the connection rate exceeds the limit of filter " + f.Name()}
+	return &filter.Denial{
+		Details: "local_ratelimit_close_over_limit", Cause: failures.RateLimited,
+		Reason: "the connection rate exceeds the limit of filter " + f.Name(),
+	}
 }

@@ -57,7 +57,9 @@ func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	})
 	return filter.WithPerRoute(out, func(c *luav3.LuaPerRoute) (any, error) {
 		code, err := scripts.get("", c.GetSourceCode())
-		return &perRoute{disabled: c.GetDisabled(), name: c.GetName(), program: code, filterContext: c.GetFilterContext()}, err
+		return &perRoute{
+			disabled: c.GetDisabled(), name: c.GetName(), program: code, filterContext: c.GetFilterContext(),
+		}, err
 	})
 }
 
@@ -98,7 +100,9 @@ func (c *scriptCache) get(name string, d *corev3.DataSource) (*program, error) {
 		return nil, err
 	}
 	source := string(text)
-	return c.programs.GetOrCreate(scriptKey{name, source}, func() (*program, error) { return newProgram(source, c.deps) })
+	return c.programs.GetOrCreate(scriptKey{name, source}, func() (*program, error) {
+		return newProgram(source, c.deps)
+	})
 }
 
 type httpFilter struct {

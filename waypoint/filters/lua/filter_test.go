@@ -29,41 +29,81 @@ func inlineSource(s string) *corev3.DataSource {
 func buildFilter(t testing.TB, config proto.Message) (*httpFilter, *bytes.Buffer) {
 	t.Helper()
 	log := &bytes.Buffer{}
-	o := deps.Deps{Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: levelTrace}))}
+	o := deps.Deps{
+		Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: levelTrace})),
+	}
 	return filtertest.MustCompile(t, HTTP(o), canonicalFilterName, config).(*httpFilter), log
 }
 
 func scriptConfig(s string) *luav3.Lua { return &luav3.Lua{DefaultSourceCode: inlineSource(s)} }
 
 // got defines a Lua function that reports values in the header x-got.
-const gotHelper = "local function got(h, ...) local t = {...}; for i = 1, select('#', ...) do t[i] = tostring(t[i]) end; h:headers():replace('x-got', table.concat(t, ' ')) end\n"
+const gotHelper = "local function got(h, ...) local t = {...}; for i = 1, select('#', ...) do t[i] = " +
+	"tostring(t[i]) end; h:headers():replace('x-got', table.concat(t, ' ')) end\n"
 
 // The handle's methods behave as Envoy documents them.
 func TestRequestHandleMethods(t *testing.T) {
 	for _, c := range []struct{ name, script, want string }{
 		{"a header", `got(h, h:headers():get("X-A"))`, "1,2"},
 		{"a missing one", `got(h, (h:headers():get("x-b")))`, "nil"},
-		{"one of several lines", `local x = h:headers(); got(h, x:getAtIndex("x-a", 1), x:getAtIndex("x-a", 2), x:getNumValues("x-a"), x:getNumValues("x-b"))`, "2 nil 2 0"},
-		{"pseudo-headers", `local x = h:headers(); got(h, x:get(":method"), x:get(":path"), x:get(":authority"))`, "POST /shop/cart?id=7 shop.example"},
-		{"all headers", `local n = 0; for k, v in pairs(h:headers()) do n = n + 1; if k == "x-a" then n = n + 10 end end; got(h, n)`, "26"},
-		{"changes", `local x = h:headers(); x:add("x-c", "1"); x:add("x-c", "2"); x:replace("x-a", "z"); x:remove("x-c"); got(h, x:get("x-a"), (x:get("x-c")))`, "z nil"},
+		{
+			"one of several lines",
+			`local x = h:headers(); got(h, x:getAtIndex("x-a", 1), x:getAtIndex("x-a", 2), x:getNumValues("x-a"), x:getNumValues("x-b"))`, "2 nil 2 0",
+		},
+		{
+			"pseudo-headers", `local x = h:headers(); got(h, x:get(":method"), x:get(":path"), x:get(":authority"))`,
+			"POST /shop/cart?id=7 shop.example",
+		},
+		{
+			"all headers",
+			`local n = 0; for k, v in pairs(h:headers()) do n = n + 1; if k == "x-a" then n = n + 10 end end; got(h, n)`, "26",
+		},
+		{
+			"changes", `local x = h:headers(); x:add("x-c", "1"); x:add("x-c", "2"); x:replace("x-a", "z"); x:remove("x-c"); got(h, x:get("x-a"), (x:get("x-c")))`, "z nil",
+		},
 		{"the body", `local b = h:body(); got(h, b:length(), b:getBytes(1, 3))`, "5 ell"},
-		{"dynamic metadata", `local d = h:streamInfo():dynamicMetadata(); d:set("a", "k", {x = {1, 2}, y = true}); got(h, d:get("a").k.x[2], d:get("a").k.y, d:get("b"))`, "2 true nil"},
-		{"all metadata", `local d = h:streamInfo():dynamicMetadata(); d:set("a", "k", 1); for k, v in pairs(d) do got(h, k, v.k) end`, "a 1"},
-		{"peer identity", `local s = h:streamInfo():downstreamSslConnection(); got(h, s:peerCertificatePresented(), s:uriSanPeerCertificate()[1])`, "true " + filtertest.Principal},
-		{"addresses", `local i = h:streamInfo(); got(h, i:downstreamLocalAddress(), i:downstreamRemoteAddress(), i:downstreamDirectRemoteAddress())`, "10.96.0.10:80 10.0.0.1:4321 10.0.0.1:4321"},
+		{
+			"dynamic metadata",
+			`local d = h:streamInfo():dynamicMetadata(); d:set("a", "k", {x = {1, 2}, y = true}); got(h, d:get("a").k.x[2], d:get("a").k.y, d:get("b"))`, "2 true nil",
+		},
+		{
+			"all metadata",
+			`local d = h:streamInfo():dynamicMetadata(); d:set("a", "k", 1); for k, v in pairs(d) do got(h, k, v.k) end`, "a 1",
+		},
+		{
+			"peer identity",
+			`local s = h:streamInfo():downstreamSslConnection(); got(h, s:peerCertificatePresented(), s:uriSanPeerCertificate()[1])`, "true " + filtertest.Principal,
+		},
+		{
+			"addresses", `local i = h:streamInfo(); got(h, i:downstreamLocalAddress(), i:downstreamRemoteAddress(), i:downstreamDirectRemoteAddress())`, "10.96.0.10:80 10.0.0.1:4321 10.0.0.1:4321",
+		},
 		{"base64", `got(h, h:base64Escape("a?b>"))`, "YT9iPg=="},
-		{"time", `got(h, #h:timestampString(EnvoyTimestampResolution.MICROSECOND) - #h:timestampString(), h:timestamp() > 1e12)`, "3 true"},
+		{
+			"time", `got(h, #h:timestampString(EnvoyTimestampResolution.MICROSECOND) - #h:timestampString(), h:timestamp() > 1e12)`, "3 true",
+		},
 		{"context", `got(h, h:filterContext():get("tier"))`, "gold"},
-		{"LuaJIT's bit", `got(h, bit.band(255, 0x0f), bit.tohex(bit.bxor(1, 3), 4), bit.bnot(0), bit.rshift(-1, 28))`, "15 0002 -1 15"},
-		{"text", `got(h, ("a" .. 1 .. "b"):upper(), string.format("%05.1f|%s", 2.25, "x"), (string.gsub("a=1&b=2", "(%w)=", "%1:")))`, "A1B 002.3|x a:1&b:2"},
-		{"statistics", `local s = h:stats(); local g = s:gauge("g"); g:set(5); g:inc(); g:sub(2); s:histogram("h", "ms"):recordValue(1); local c = s:counter("c"); local n = c:value(); c:inc(); c:add(2); got(h, g:value(), c:value() - n)`, "4 3"},
-		{"filter state", `local s = h:streamInfo():filterState(); s:set("k", "envoy.string", "v"); got(h, s:get("k"))`, "v"},
+		{
+			"LuaJIT's bit",
+			`got(h, bit.band(255, 0x0f), bit.tohex(bit.bxor(1, 3), 4), bit.bnot(0), bit.rshift(-1, 28))`,
+			"15 0002 -1 15",
+		},
+		{
+			"text", `got(h, ("a" .. 1 .. "b"):upper(), string.format("%05.1f|%s", 2.25, "x"), (string.gsub("a=1&b=2", "(%w)=", "%1:")))`, "A1B 002.3|x a:1&b:2",
+		},
+		{
+			"statistics",
+			`local s = h:stats(); local g = s:gauge("g"); g:set(5); g:inc(); g:sub(2); s:histogram("h", "ms"):recordValue(1); local c = s:counter("c"); local n = c:value(); c:inc(); c:add(2); got(h, g:value(), c:value() - n)`, "4 3",
+		},
+		{
+			"filter state",
+			`local s = h:streamInfo():filterState(); s:set("k", "envoy.string", "v"); got(h, s:get("k"))`, "v",
+		},
 		{"a replaced path", `h:headers():replace(":path", "/new"); got(h, h:headers():get(":path"))`, "/new"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			config := scriptConfig(gotHelper + "function envoy_on_request(h) " + c.script + " end")
-			config.FilterContext = filtertest.ParseJSON(t, &luav3.Lua{}, `{"filter_context": {"tier": "gold"}}`).GetFilterContext()
+			config.FilterContext = filtertest.ParseJSON(t, &luav3.Lua{},
+				`{"filter_context": {"tier": "gold"}}`).GetFilterContext()
 			f, log := buildFilter(t, config)
 			for range 2 { // The second request reuses the state.
 				x := filtertest.New("POST", "/shop/cart?id=7", "x-a: 1", "x-a: 2")
@@ -80,11 +120,13 @@ func TestRequestHandleMethods(t *testing.T) {
 }
 
 func TestRespondSendsLocalReply(t *testing.T) {
-	f, log := buildFilter(t, scriptConfig(`function envoy_on_request(h) h:respond({[":status"] = "403", ["X-Why"] = {"a", "b"}, ["Content-Length"] = "9"}, "no"); h:logErr("never") end`))
+	f, log := buildFilter(t,
+		scriptConfig(`function envoy_on_request(h) h:respond({[":status"] = "403", ["X-Why"] = {"a", "b"}, ["Content-Length"] = "9"}, "no"); h:logErr("never") end`))
 	x := filtertest.New("GET", "/")
 	action := f.Request(x)
 	r := x.TakeReply()
-	if action != filter.Stop || r.Status != 403 || r.Body != "no" || fmt.Sprint(r.Headers) != "[x-why a x-why b]" || log.Len() > 0 {
+	if action != filter.Stop || r.Status != 403 || r.Body != "no" ||
+		fmt.Sprint(r.Headers) != "[x-why a x-why b]" || log.Len() > 0 {
 		t.Errorf("action %v, reply %+v, log %s", action, r, log)
 	}
 }
@@ -92,7 +134,8 @@ func TestRespondSendsLocalReply(t *testing.T) {
 // respond ends the script even inside pcall. The globals survive that and
 // garbage collections.
 func TestGlobalsPersist(t *testing.T) {
-	f, log := buildFilter(t, scriptConfig(`n = 0; function envoy_on_request(h) n = n + 1; pcall(h.respond, h, {[":status"] = "429"}, n); h:logErr("never") end`))
+	f, log := buildFilter(t,
+		scriptConfig(`n = 0; function envoy_on_request(h) n = n + 1; pcall(h.respond, h, {[":status"] = "429"}, n); h:logErr("never") end`))
 	for i := 1; i <= 3; i++ {
 		x := filtertest.New("GET", "/")
 		if f.Request(x) != filter.Stop || log.Len() > 0 {
@@ -108,7 +151,9 @@ func TestGlobalsPersist(t *testing.T) {
 
 // The status behaves like the other pseudo-headers.
 func TestStatusHeaderByIndex(t *testing.T) {
-	f, _ := buildFilter(t, scriptConfig(gotHelper+`function envoy_on_response(h) local x = h:headers(); got(h, x:getNumValues(":status"), x:getAtIndex(":status", 0), (x:getAtIndex(":status", -1))) end`))
+	f, _ := buildFilter(t,
+		scriptConfig(gotHelper+
+			`function envoy_on_response(h) local x = h:headers(); got(h, x:getNumValues(":status"), x:getAtIndex(":status", 0), (x:getAtIndex(":status", -1))) end`))
 	x := filtertest.New("GET", "/")
 	x.Response = &message.Head{Status: 404}
 	f.Response(x)
@@ -152,7 +197,8 @@ func TestScriptModifiesResponse(t *testing.T) {
 	f.Response(x)
 	body := string(filtertest.CallbacksOf(x).ReplacedBody)
 	length, _ := x.Response.Get("content-length")
-	if _, server := x.Response.Get("server"); x.Response.Status != 410 || server || body != "gone" || length != "4" || log.Len() > 0 {
+	if _, server := x.Response.Get("server"); x.Response.Status != 410 || server || body != "gone" ||
+		length != "4" || log.Len() > 0 {
 		t.Errorf("%+v, %q, %s", x.Response, body, log)
 	}
 }
@@ -176,7 +222,8 @@ func TestBodyChunks(t *testing.T) {
 	filtertest.CallbacksOf(x).Body = []byte{}
 	f.Response(x)
 	body, err := filtertest.RunBodyFilters(x, nil, "ab", "cd", "ef")
-	if _, length := x.Response.Get("content-length"); length || body != "ABCDEF(6)" || err != nil || !strings.Contains(log.String(), `"script log: nil"`) {
+	if _, length := x.Response.Get("content-length"); length || body != "ABCDEF(6)" || err != nil ||
+		!strings.Contains(log.String(), `"script log: nil"`) {
 		t.Errorf("%q, %v, %s", body, err, log)
 	}
 }
@@ -213,15 +260,19 @@ func TestCompileRejectsInvalidScripts(t *testing.T) {
 			t.Errorf("%q was accepted", s)
 		}
 	}
-	f, _ := buildFilter(t, scriptConfig("function envoy_on_request(h)\n  if false then io.open('x') end\n  h:setUpstreamOverrideHost('a')\nend"))
-	if notes := fmt.Sprint(f.Notes()); !strings.Contains(notes, "line 2: io.open is not supported") || !strings.Contains(notes, "line 3: setUpstreamOverrideHost") {
+	f, _ := buildFilter(t, scriptConfig(
+		"function envoy_on_request(h)\n  if false then io.open('x') end\n  h:setUpstreamOverrideHost('a')\nend"))
+	if notes := fmt.Sprint(f.Notes()); !strings.Contains(notes, "line 2: io.open is not supported") ||
+		!strings.Contains(notes, "line 3: setUpstreamOverrideHost") {
 		t.Errorf("notes %s", notes)
 	}
 }
 
 func TestPerRouteScripts(t *testing.T) {
 	config := scriptConfig("function envoy_on_request(h) h:headers():add('x-by', 'filter') end")
-	config.SourceCodes = map[string]*corev3.DataSource{"other.lua": inlineSource("function envoy_on_request(h) h:headers():add('x-by', 'other') end")}
+	config.SourceCodes = map[string]*corev3.DataSource{
+		"other.lua": inlineSource("function envoy_on_request(h) h:headers():add('x-by', 'other') end"),
+	}
 	f, _ := buildFilter(t, config)
 	for route, want := range map[string]string{
 		`{}`: "filter", `{"disabled": true}`: "", `{"name": "other.lua"}`: "other", `{"name": "none"}`: "",
@@ -248,18 +299,21 @@ func TestGlobalsSurviveRecompile(t *testing.T) {
 	var filters []filter.HTTP
 	var counts string
 	for _, name := range []string{"a", "a", "b"} {
-		f := filtertest.MustCompile(t, c, name, scriptConfig(`n = 0 function envoy_on_request(h) n = n + 1 h:respond({[":status"] = "200"}, n) end`))
+		f := filtertest.MustCompile(t, c, name,
+			scriptConfig(`n = 0 function envoy_on_request(h) n = n + 1 h:respond({[":status"] = "200"}, n) end`))
 		x := filtertest.New("GET", "/")
 		f.Request(x)
 		filters, counts = append(filters, f), counts+x.TakeReply().Body
 	}
-	if shared := filters[0].(*httpFilter).defaultProgram == filters[1].(*httpFilter).defaultProgram; !shared || counts != "121" {
+	if shared := filters[0].(*httpFilter).defaultProgram == filters[1].(*httpFilter).defaultProgram; !shared ||
+		counts != "121" {
 		t.Errorf("shared %v, counters %s", shared, counts)
 	}
 }
 
 func BenchmarkTwoHeaders(b *testing.B) {
-	f, _ := buildFilter(b, scriptConfig(`function envoy_on_request(h) local x = h:headers(); x:replace("x-b", string.sub(x:get("x-a"), 1, 3)) end`))
+	f, _ := buildFilter(b, scriptConfig(
+		`function envoy_on_request(h) local x = h:headers(); x:replace("x-b", string.sub(x:get("x-a"), 1, 3)) end`))
 	x := filtertest.New("GET", "/", "x-a: value")
 	b.ReportAllocs()
 	for b.Loop() {

@@ -40,7 +40,10 @@ func TestExpressionsMatchLuaJIT(t *testing.T) {
 
 // No subject or pattern that a client chooses may cause an internal error.
 func FuzzText(f *testing.F) {
-	for _, seed := range [][2]string{{"a=1; b=(2)", "(%w+)=%b()"}, {"x y", "%f[%w]()[^%s-]-%1"}, {"", "[]"}, {"%5.2s", "%"}, {`"\x4"\z`, "--[=[\n'\\u{"}} {
+	for _, seed := range [][2]string{
+		{"a=1; b=(2)", "(%w+)=%b()"}, {"x y", "%f[%w]()[^%s-]-%1"}, {"", "[]"}, {"%5.2s", "%"},
+		{`"\x4"\z`, "--[=[\n'\\u{"},
+	} {
 		f.Add(seed[0], seed[1])
 	}
 	lua, log := buildFilter(f, scriptConfig(`function envoy_on_request(h)

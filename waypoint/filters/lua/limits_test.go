@@ -23,7 +23,8 @@ import (
 func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.Budget) {
 	t.Helper()
 	budget := h2.NewBudget(16 << 20)
-	f := filtertest.MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Budget: budget}), canonicalFilterName, scriptConfig(source)).(*httpFilter)
+	f := filtertest.MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Budget: budget}), canonicalFilterName,
+		scriptConfig(source)).(*httpFilter)
 	f.defaultProgram.stepLimit = 5_000_000
 	return f, budget
 }
@@ -134,7 +135,8 @@ func TestSparseTablesAreSmall(t *testing.T) {
 func TestReplacedBodyIsReserved(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h) h:body():setBytes(("x"):rep(1e6)) end`)
 	x := newPOST([]byte("a"))
-	if life := filtertest.CallbacksOf(x); f.Request(x) != filter.Continue || life.HeldBytes < 1e6 || len(life.ReplacedBody) != 1e6 {
+	if life := filtertest.CallbacksOf(x); f.Request(x) != filter.Continue || life.HeldBytes < 1e6 ||
+		len(life.ReplacedBody) != 1e6 {
 		t.Errorf("%d bytes are reserved for a body of %d", life.HeldBytes, len(life.ReplacedBody))
 	}
 	x = newPOST([]byte("a"))
@@ -193,7 +195,8 @@ func TestSmallScriptRunsWithFullBudget(t *testing.T) {
 
 // A script that leaks gets a new state instead of failing forever.
 func TestLeakResetsTheState(t *testing.T) {
-	f, budget := buildWithSmallBudget(t, `leaked = {} function envoy_on_request(h) leaked[#leaked + 1] = ("x"):rep(1e5) end`)
+	f, budget := buildWithSmallBudget(t,
+		`leaked = {} function envoy_on_request(h) leaked[#leaked + 1] = ("x"):rep(1e5) end`)
 	for i := range 200 {
 		if f.Request(filtertest.New("GET", "/")) != filter.Continue {
 			t.Fatalf("request %d failed with %d bytes reserved", i, budget.Held())

@@ -135,6 +135,8 @@ var unsupportedMethods = map[string]string{
 
 	"serialNumberPeerCertificate": noteReturnsEmpty, "serialNumberPeerCertificateIssuer": noteReturnsEmpty,
 	"sha256PeerCertificateDigest": noteReturnsEmpty, "sha256PeerCertificateIssuerDigest": noteReturnsEmpty,
-	"urlEncodedPemEncodedPeerCertificate": noteReturnsEmpty, "urlEncodedPemEncodedPeerCertificateChain": noteReturnsEmpty,
-	"issuerPeerCertificate": noteReturnsEmpty, "oidsPeerCertificate": noteReturnsEmpty, "oidsLocalCertificate": noteReturnsEmpty,
+	"urlEncodedPemEncodedPeerCertificate":      noteReturnsEmpty,
+	"urlEncodedPemEncodedPeerCertificateChain": noteReturnsEmpty,
+	"issuerPeerCertificate":                    noteReturnsEmpty, "oidsPeerCertificate": noteReturnsEmpty,
+	"oidsLocalCertificate": noteReturnsEmpty,
 }

@@ -97,7 +97,8 @@ func Baggage(node *corev3.Node) string {
 // ownerType is the kind in "kubernetes://apis/apps/v1/namespaces/shop/deployments/waypoint".
 func ownerKind(owner, workload string) string {
 	rest, ok := strings.CutSuffix(owner, "s/"+workload)
-	if kind := rest[strings.LastIndexByte(rest, '/')+1:]; ok && (kind == "deployment" || kind == "job" || kind == "cronjob") {
+	if kind := rest[strings.LastIndexByte(rest, '/')+1:]; ok &&
+		(kind == "deployment" || kind == "job" || kind == "cronjob") {
 		return kind
 	}
 	return "pod"

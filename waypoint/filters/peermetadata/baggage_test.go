@@ -39,11 +39,15 @@ func TestDiscoveryByBaggage(t *testing.T) {
 		t.Errorf("the address is known, and yet: %+v", got)
 	}
 	for headers, want := range map[string]telemetry.Peer{
-		ztunnel: {Cluster: "east", Namespace: "shop", Workload: "cart", Type: "deployment", CanonicalService: "cart", CanonicalRevision: "v1", App: "cart",
+		ztunnel: {Cluster: "east", Namespace: "shop", Workload: "cart", Type: "deployment", CanonicalService: "cart",
+			CanonicalRevision: "v1", App: "cart",
 			Version: "v1", Region: "eu", Zone: "eu-1", Name: "cart-1"},
-		"baggage: app.name=a,service.name=s,app.version=1,service.version=2,k8s.cronjob.name=c": {App: "a", CanonicalService: "s", Version: "1", CanonicalRevision: "2",
+		"baggage: app.name=a,service.name=s,app.version=1,service.version=2,k8s.cronjob.name=c": {App: "a",
+			CanonicalService: "s", Version: "1", CanonicalRevision: "2",
 			Workload: "c", Type: "cronjob"},
-		"baggage: app.name=a,app.version=1,k8s.pod.name=p": {App: "a", CanonicalService: "a", Version: "1", CanonicalRevision: "1", Workload: "p", Type: "pod"},
+		"baggage: app.name=a,app.version=1,k8s.pod.name=p": {
+			App: "a", CanonicalService: "a", Version: "1", CanonicalRevision: "1", Workload: "p", Type: "pod",
+		},
 	} {
 		got := find("10.0.0.2:1", headers)
 		if got == nil || *got != want {
@@ -53,7 +57,9 @@ func TestDiscoveryByBaggage(t *testing.T) {
 			t.Errorf("%s: another pointer", headers)
 		}
 	}
-	for _, headers := range []string{"baggage: userId=alice", "baggage:", "x: y", "baggage: app.name=" + strings.Repeat("x", 300)} {
+	for _, headers := range []string{
+		"baggage: userId=alice", "baggage:", "x: y", "baggage: app.name=" + strings.Repeat("x", 300),
+	} {
 		if got := find("10.0.0.2:1", headers); got != nil {
 			t.Errorf("%s: %+v", headers, got)
 		}
@@ -76,16 +82,19 @@ func TestBaggagePropagation(t *testing.T) {
 		t.Errorf("baggage\n%s\nwant\n%s", o.Baggage, want)
 	}
 	x := New("GET", "/", "baggage: userId=alice")
-	MustCompile(t, peermetadata.HTTP(o), "n", ParseJSON(t, &structpb.Struct{}, `{"upstreamPropagation":[{"baggage":{}}]}`)).Request(x)
+	MustCompile(t, peermetadata.HTTP(o), "n",
+		ParseJSON(t, &structpb.Struct{}, `{"upstreamPropagation":[{"baggage":{}}]}`)).Request(x)
 	if v, _ := x.Request.Get("baggage"); v != want {
 		t.Errorf("the request says %q", v)
 	}
 	x.Response = &message.Head{Status: 200}
-	MustCompile(t, peermetadata.HTTP(o), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.Responder).Response(x)
+	MustCompile(t, peermetadata.HTTP(o), "n",
+		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.Responder).Response(x)
 	if v, _ := x.Response.Get("baggage"); v != want {
 		t.Errorf("the answer says %q", v)
 	}
-	if _, ok := MustCompile(t, peermetadata.HTTP(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.Responder); ok {
+	if _, ok := MustCompile(t, peermetadata.HTTP(testOptions), "n",
+		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.Responder); ok {
 		t.Error("a proxy that knows nothing of itself answers with empty baggage")
 	}
 }

@@ -32,20 +32,31 @@ func TestWorkloadDiscovery(t *testing.T) {
 		want    *telemetry.Peer
 		notes   []string
 	}{
-		"as istiod sends it":       {config: downstreamConfig, remote: "10.0.0.1:1", want: webPeer},
-		"an IPv4-mapped address":   {config: downstreamConfig, remote: "[::ffff:10.0.0.1]:1", want: webPeer},
-		"an unknown address":       {config: downstreamConfig, remote: "10.0.0.2:1"},
-		"upstream only":            {config: `{"upstream_discovery":[{"workload_discovery":{}}]}`, remote: "10.0.0.1:1"},
-		"of another network":       {config: downstreamConfig, remote: "10.0.0.1:1", headers: []string{"x-forwarded-network: there"}},
-		"of this network, it says": {config: downstreamConfig, remote: "10.0.0.1:1", headers: []string{"x-forwarded-network: here"}, want: webPeer},
+		"as istiod sends it":     {config: downstreamConfig, remote: "10.0.0.1:1", want: webPeer},
+		"an IPv4-mapped address": {config: downstreamConfig, remote: "[::ffff:10.0.0.1]:1", want: webPeer},
+		"an unknown address":     {config: downstreamConfig, remote: "10.0.0.2:1"},
+		"upstream only": {
+			config: `{"upstream_discovery":[{"workload_discovery":{}}]}`, remote: "10.0.0.1:1",
+		},
+		"of another network": {
+			config: downstreamConfig, remote: "10.0.0.1:1", headers: []string{"x-forwarded-network: there"},
+		},
+		"of this network, it says": {
+			config: downstreamConfig, remote: "10.0.0.1:1",
+			headers: []string{"x-forwarded-network: here"}, want: webPeer,
+		},
 		"what is not supported": {
 			config: `{"downstream_discovery":[{"istio_headers":{}},{"workload_discovery":{}}],"upstream_propagation":[{"istio_headers":{}}],"additional_labels":["a"]}`,
 			remote: "10.0.0.1:1", want: webPeer,
-			notes: []string{"additional_labels: not supported", "downstream_discovery[0].istio_headers: not supported", "upstream_propagation[0].istio_headers: not supported"},
+			notes: []string{
+				"additional_labels: not supported", "downstream_discovery[0].istio_headers: not supported",
+				"upstream_propagation[0].istio_headers: not supported",
+			},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := MustCompile(t, peermetadata.HTTP(testOptions), "waypoint_downstream_peer_metadata", ParseJSON(t, &structpb.Struct{}, c.config))
+			f := MustCompile(t, peermetadata.HTTP(testOptions), "waypoint_downstream_peer_metadata",
+				ParseJSON(t, &structpb.Struct{}, c.config))
 			x := New("GET", "/", c.headers...)
 			x.Conn.Remote = netip.MustParseAddrPort(c.remote)
 			f.Request(x)
@@ -64,7 +75,9 @@ func TestWorkloadDiscovery(t *testing.T) {
 
 // The inside of a tunnel knows its client from the CONNECT, if that is to be shared.
 func TestConnectSharesPeerWithTunnel(t *testing.T) {
-	for config, want := range map[string]*telemetry.Peer{downstreamConfig: webPeer, `{"downstream_discovery":[{"workload_discovery":{}}]}`: nil} {
+	for config, want := range map[string]*telemetry.Peer{
+		downstreamConfig: webPeer, `{"downstream_discovery":[{"workload_discovery":{}}]}`: nil,
+	} {
 		x := New("CONNECT", "")
 		MustCompile(t, peermetadata.HTTP(testOptions), "n", ParseJSON(t, &structpb.Struct{}, config)).Request(x)
 		if x.Conn.Peer != want || x.Record.Source != webPeer {
@@ -80,7 +93,8 @@ func TestMetadataExchange(t *testing.T) {
 	if f.Connect(c) != nil || c.Peer != webPeer || len(Notes(f)) != 0 {
 		t.Errorf("peer %+v, notes %q", c.Peer, Notes(f))
 	}
-	f = MustCompile(t, peermetadata.MetadataExchange(testOptions), "istio.metadata_exchange", ParseJSON(t, &structpb.Struct{}, `{"additional_labels":["a"]}`))
+	f = MustCompile(t, peermetadata.MetadataExchange(testOptions), "istio.metadata_exchange",
+		ParseJSON(t, &structpb.Struct{}, `{"additional_labels":["a"]}`))
 	c = New("GET", "/").Conn
 	if f.Connect(c) != nil || c.Peer != nil || len(Notes(f)) != 1 {
 		t.Errorf("without enable_discovery: peer %+v, notes %q", c.Peer, Notes(f))

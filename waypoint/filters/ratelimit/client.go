@@ -81,10 +81,13 @@ func (q *limitQuery) toProto(x *filter.Exchange) *servicev3.RateLimitRequest {
 		d := &q.descriptors[i]
 		out := &ratelimitv3.RateLimitDescriptor{IsNegativeHits: d.NegativeHits}
 		for _, e := range d.Entries {
-			out.Entries = append(out.Entries, &ratelimitv3.RateLimitDescriptor_Entry{Key: toValidUTF8(e.Key), Value: toValidUTF8(e.Value)})
+			out.Entries = append(out.Entries,
+				&ratelimitv3.RateLimitDescriptor_Entry{Key: toValidUTF8(e.Key), Value: toValidUTF8(e.Value)})
 		}
 		if d.Limit != nil {
-			out.Limit = &ratelimitv3.RateLimitDescriptor_RateLimitOverride{RequestsPerUnit: d.Limit.Requests, Unit: d.Limit.Unit}
+			out.Limit = &ratelimitv3.RateLimitDescriptor_RateLimitOverride{
+				RequestsPerUnit: d.Limit.Requests, Unit: d.Limit.Unit,
+			}
 		}
 		if d.HasHits {
 			out.HitsAddend = wrapperspb.UInt64(d.Hits)
@@ -100,7 +103,9 @@ func toValidUTF8(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
 const rpcMethod = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit"
 
 // ask waits for the service's answer, at most for the timeout, and no longer than the client does.
-func (f *httpFilter) callService(x *filter.Exchange, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
+func (f *httpFilter) callService(
+	x *filter.Exchange, q *servicev3.RateLimitRequest,
+) (*servicev3.RateLimitResponse, error) {
 	a := &servicev3.RateLimitResponse{}
 	return a, callout.Call(x, f.timeout, func(ctx context.Context) error {
 		return f.service.Call(ctx, f.Clusters, rpcMethod, q, a, x.InjectTrace)
@@ -138,7 +143,9 @@ func (f *httpFilter) recordCallResult(err error) {
 }
 
 // headers are those that the answer adds to the response, whatever it says.
-func (f *httpFilter) headersToAdd(a *servicev3.RateLimitResponse, descriptors []route.Descriptor, overLimit bool) (list []string) {
+func (f *httpFilter) headersToAdd(
+	a *servicev3.RateLimitResponse, descriptors []route.Descriptor, overLimit bool,
+) (list []string) {
 	for _, h := range a.GetResponseHeadersToAdd() {
 		list = callout.AppendHeader(list, h.GetKey(), callout.HeaderValue(h))
 	}
@@ -150,7 +157,9 @@ func (f *httpFilter) headersToAdd(a *servicev3.RateLimitResponse, descriptors []
 
 // tell makes the x-ratelimit headers (draft-polli-ratelimit-headers-03): the limit with the fewest requests left, if clients may know of it,
 // and all that they may know of.
-func (f *httpFilter) limitHeaders(statuses []*servicev3.RateLimitResponse_DescriptorStatus, descriptors []route.Descriptor) []string {
+func (f *httpFilter) limitHeaders(
+	statuses []*servicev3.RateLimitResponse_DescriptorStatus, descriptors []route.Descriptor,
+) []string {
 	var nearest *servicev3.RateLimitResponse_DescriptorStatus
 	disclose := false // clients may know of it
 	var policy strings.Builder
@@ -167,7 +176,8 @@ func (f *httpFilter) limitHeaders(statuses []*servicev3.RateLimitResponse_Descri
 			nearest, disclose = s, send
 		}
 		if w := windowSeconds(l); w > 0 && send {
-			policy.WriteString(", " + strconv.FormatUint(uint64(l.GetRequestsPerUnit()), 10) + ";w=" + strconv.FormatUint(w, 10))
+			policy.WriteString(", " + strconv.FormatUint(uint64(l.GetRequestsPerUnit()), 10) + ";w=" +
+				strconv.FormatUint(w, 10))
 			if l.GetName() != "" {
 				policy.WriteString(`;name="` + l.GetName() + `"`)
 			}

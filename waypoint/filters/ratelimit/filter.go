@@ -44,7 +44,9 @@ import (
 // HTTP returns the compiler.
 func HTTP(deps deps.Deps) filter.Compiler[filter.HTTP] {
 	o := deps.WithDefaults()
-	out := filter.NewCompiler(func(name filter.Named, c *limitv3.RateLimit) (filter.HTTP, error) { return compile(name, c, o) })
+	out := filter.NewCompiler(func(name filter.Named, c *limitv3.RateLimit) (filter.HTTP, error) {
+		return compile(name, c, o)
+	})
 	return filter.WithPerRoute(out, func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
@@ -53,11 +55,17 @@ const defaultTimeout = 20 * time.Millisecond
 
 func compile(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTP, error) {
 	f := &httpFilter{
-		Deps: o, Named: name, domain: c.GetDomain(), stage: c.GetStage(), requestType: c.GetRequestType(), timeout: xdsvalue.Duration(c.GetTimeout(), defaultTimeout),
-		enabled: callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests), enforced: callout.RuntimeFraction(c.GetFilterEnforced(), callout.AllRequests),
-		status: http.StatusTooManyRequests, errorStatus: cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
-		sendLimitHeaders: c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03, sendRetryAfter: c.GetEnableRetryAfterHeader(),
-		sendLimitedHeader: !c.GetDisableXEnvoyRatelimitedHeader(), metadataNamespace: cmp.Or(c.GetMetadataNamespace(), "envoy.filters.http.ratelimit"), statPrefix: c.GetStatPrefix(),
+		Deps: o, Named: name, domain: c.GetDomain(), stage: c.GetStage(), requestType: c.GetRequestType(),
+		timeout:           xdsvalue.Duration(c.GetTimeout(), defaultTimeout),
+		enabled:           callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests),
+		enforced:          callout.RuntimeFraction(c.GetFilterEnforced(), callout.AllRequests),
+		status:            http.StatusTooManyRequests,
+		errorStatus:       cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
+		sendLimitHeaders:  c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03,
+		sendRetryAfter:    c.GetEnableRetryAfterHeader(),
+		sendLimitedHeader: !c.GetDisableXEnvoyRatelimitedHeader(),
+		metadataNamespace: cmp.Or(c.GetMetadataNamespace(), "envoy.filters.http.ratelimit"),
+		statPrefix:        c.GetStatPrefix(),
 	}
 	if c.GetFailureModeDeny() {
 		f.failureModeDeny = callout.AllRequests
@@ -159,7 +167,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if err != nil {
 		f.incCounter("error", q.cluster)
 		if f.failureModeDeny.Sample() {
-			return x.Reply(filter.Reply{Status: f.errorStatus, Details: "rate_limiter_error", Flag: telemetry.FlagRateLimitServiceError,
+			return x.Reply(filter.Reply{Status: f.errorStatus, Details: "rate_limiter_error",
+				Flag:  telemetry.FlagRateLimitServiceError,
 				Cause: failures.RateLimitService, Reason: err.Error()})
 		}
 		f.incCounter("failure_mode_allowed", q.cluster)
@@ -196,7 +205,9 @@ func (f *httpFilter) matchesRequestType(x *filter.Exchange) bool {
 	return (v == "true") == (f.requestType == "internal")
 }
 
-func (f *httpFilter) replyOverLimit(x *filter.Exchange, a *servicev3.RateLimitResponse, headers []string) filter.Action {
+func (f *httpFilter) replyOverLimit(
+	x *filter.Exchange, a *servicev3.RateLimitResponse, headers []string,
+) filter.Action {
 	headers = append(headers, f.responseHeaders.HeaderPairs(x.Record)...)
 	if f.sendRetryAfter && f.status == http.StatusTooManyRequests {
 		headers = callout.AppendRetryAfter(headers, secondsUntilReset(a))

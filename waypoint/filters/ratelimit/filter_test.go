@@ -45,7 +45,9 @@ type fakeService struct {
 	calls        chan struct{}
 }
 
-func (s *fakeService) ShouldRateLimit(ctx context.Context, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
+func (s *fakeService) ShouldRateLimit(
+	ctx context.Context, q *servicev3.RateLimitRequest,
+) (*servicev3.RateLimitResponse, error) {
 	s.mu.Lock()
 	s.requests = append(s.requests, q)
 	s.lastMetadata, _ = metadata.FromIncomingContext(ctx)
@@ -112,7 +114,10 @@ type fixture struct {
 const filterName = "envoy.filters.http.ratelimit"
 
 func newFixture(t *testing.T) *fixture {
-	w := &fixture{t: t, service: &fakeService{responseJSON: `{"overall_code":"OK"}`, calls: make(chan struct{}, 100)}, stats: metrics.NewStats()}
+	w := &fixture{
+		t: t, service: &fakeService{responseJSON: `{"overall_code":"OK"}`, calls: make(chan struct{}, 100)},
+		stats: metrics.NewStats(),
+	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -126,15 +131,25 @@ func newFixture(t *testing.T) *fixture {
 	t.Cleanup(clusters.Close)
 	const any = 1 << 30
 	to := func(name, addr string, p compiled.Protocol) *compiled.Cluster {
-		return &compiled.Cluster{Name: name, Protocol: p, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: any, MaxPending: any, MaxRequests: any, MaxRetries: any},
-			Endpoints: []*compiled.Endpoint{{Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: 1, Hops: []compiled.Hop{{Dial: addr}}}}}
+		return &compiled.Cluster{Name: name, Protocol: p, CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: any, MaxPending: any, MaxRequests: any, MaxRetries: any,
+		},
+			Endpoints: []*compiled.Endpoint{
+				{
+					Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: 1,
+					Hops: []compiled.Hop{{Dial: addr}},
+				},
+			}}
 	}
 	clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{
 		"outbound|8081||limits.shop": to("outbound|8081||limits.shop", l.Addr().String(), compiled.UpstreamHTTP2),
-		"http1":                      to("http1", l.Addr().String(), compiled.UpstreamHTTP1), "closed": to("closed", "127.0.0.1:1", compiled.UpstreamHTTP2),
-		"shop": to("shop", "127.0.0.1:1", compiled.UpstreamHTTP1),
+		"http1":                      to("http1", l.Addr().String(), compiled.UpstreamHTTP1),
+		"closed":                     to("closed", "127.0.0.1:1", compiled.UpstreamHTTP2),
+		"shop":                       to("shop", "127.0.0.1:1", compiled.UpstreamHTTP1),
 	}})
-	w.compiler = HTTP(deps.Deps{Stats: w.stats, Clusters: clusters, Routes: route.Options{NodeCluster: "waypoint.shop"}})
+	w.compiler = HTTP(deps.Deps{
+		Stats: w.stats, Clusters: clusters, Routes: route.Options{NodeCluster: "waypoint.shop"},
+	})
 	return w
 }
 
@@ -144,8 +159,10 @@ func (w *fixture) buildFilter(cluster, config string) filter.HTTP {
 	if config != "" {
 		config = "," + config
 	}
-	return MustCompile(w.t, w.compiler, filterName, ParseJSON(w.t, &limitv3.RateLimit{}, `{"domain":"shop","timeout":"60s","rate_limit_service":{"transport_api_version":"V3",
-		"grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+`"},"initial_metadata":[{"key":"X-Token","value":"t"}]}}`+config+`}`))
+	return MustCompile(w.t, w.compiler, filterName, ParseJSON(w.t, &limitv3.RateLimit{},
+		`{"domain":"shop","timeout":"60s","rate_limit_service":{"transport_api_version":"V3",
+		"grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+
+			`"},"initial_metadata":[{"key":"X-Token","value":"t"}]}}`+config+`}`))
 }
 
 const serviceCluster = "outbound|8081||limits.shop"
@@ -153,7 +170,8 @@ const serviceCluster = "outbound|8081||limits.shop"
 // request is one on a route whose rate_limits are given.
 func (w *fixture) newRequest(rateLimits string, headers ...string) *filter.Exchange {
 	w.t.Helper()
-	rc := ParseJSON(w.t, &routev3.RouteConfiguration{}, `{"virtual_hosts":[{"name":"v","domains":["*"],"rate_limits":[{"actions":[{"generic_key":{"descriptor_value":"host"}}]}],
+	rc := ParseJSON(w.t, &routev3.RouteConfiguration{},
+		`{"virtual_hosts":[{"name":"v","domains":["*"],"rate_limits":[{"actions":[{"generic_key":{"descriptor_value":"host"}}]}],
 		"routes":[{"match":{"prefix":"/"},"route":{"cluster":"shop","rate_limits":`+rateLimits+`}}]}]}`)
 	routes, notes, err := route.Compile(rc, route.Options{NodeCluster: "waypoint.shop"})
 	if err != nil || len(notes) > 0 {
@@ -196,7 +214,8 @@ func (w *fixture) expectCounters(want map[string]uint64) {
 func TestAllowed(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(serviceCluster, "")
-	w.service.setResponse(`{"overall_code":"OK","request_headers_to_add":[{"key":"X-Plan","value":"gold"},{"key":"transfer-encoding","value":"chunked"}],
+	w.service.setResponse(
+		`{"overall_code":"OK","request_headers_to_add":[{"key":"X-Plan","value":"gold"},{"key":"transfer-encoding","value":"chunked"}],
 		"response_headers_to_add":[{"key":"x-left","value":"7"},{"key":"content-length","value":"9"}],"dynamic_metadata":{"plan":"gold"}}`)
 	x := w.newRequest(perUserLimits, "x-user: joe")
 	x.State.Set(hitsAddendKey, "4", filter.NotShared)
@@ -213,7 +232,8 @@ func TestAllowed(t *testing.T) {
 		t.Errorf("authority %q, metadata %q", a, m)
 	}
 	plan, _ := x.Request.Get("x-plan")
-	if _, framed := x.Request.Get("transfer-encoding"); plan != "gold" || framed || x.Metadata.Get(filterName, "plan").GetStringValue() != "gold" {
+	if _, framed := x.Request.Get("transfer-encoding"); plan != "gold" || framed ||
+		x.Metadata.Get(filterName, "plan").GetStringValue() != "gold" {
 		t.Errorf("x-plan %q, transfer-encoding %v, metadata %v", plan, framed, x.Metadata.Struct(filterName))
 	}
 	w.expectCounters(map[string]uint64{"ok": 1, "over_limit": 0, "error": 0})
@@ -236,7 +256,8 @@ func TestOverLimit(t *testing.T) {
 	w := newFixture(t)
 	w.service.setResponse(overLimitResponse)
 	r, headers := runFilter(w.buildFilter(serviceCluster, ""), w.newRequest(perUserLimits, "x-user: joe"))
-	if r == nil || r.Status != 429 || r.Body != "slower" || r.Details != "request_rate_limited" || r.Flag != telemetry.FlagRateLimited {
+	if r == nil || r.Status != 429 || r.Body != "slower" || r.Details != "request_rate_limited" ||
+		r.Flag != telemetry.FlagRateLimited {
 		t.Fatalf("%+v", r)
 	}
 	if headers != "content-type text/x x-envoy-ratelimited true" {
@@ -244,7 +265,8 @@ func TestOverLimit(t *testing.T) {
 	}
 	w.expectCounters(map[string]uint64{"over_limit": 1})
 
-	r, headers = runFilter(w.buildFilter(serviceCluster, `"rate_limited_status":{"code":503},"rate_limited_as_resource_exhausted":true,"disable_x_envoy_ratelimited_header":true,
+	r, headers = runFilter(w.buildFilter(serviceCluster,
+		`"rate_limited_status":{"code":503},"rate_limited_as_resource_exhausted":true,"disable_x_envoy_ratelimited_header":true,
 		"enable_x_ratelimit_headers":"DRAFT_VERSION_03","stat_prefix":"mine","response_headers_to_add":[{"header":{"key":"x-why","value":"%REQ(x-user)%"}}]`),
 		w.newRequest(perUserLimits, "x-user: joe"))
 	if code, _ := r.GRPCStatus.Code(); r.Status != 503 || code != 8 {
@@ -255,17 +277,22 @@ func TestOverLimit(t *testing.T) {
 	}
 	w.expectCounters(map[string]uint64{"mine.over_limit": 1})
 
-	if r, headers = runFilter(w.buildFilter(serviceCluster, `"enable_retry_after_header":true`), w.newRequest(perUserLimits, "x-user: joe")); r == nil || !strings.HasSuffix(headers, "retry-after 1") {
+	if r, headers = runFilter(w.buildFilter(serviceCluster, `"enable_retry_after_header":true`),
+		w.newRequest(perUserLimits, "x-user: joe")); r == nil || !strings.HasSuffix(headers, "retry-after 1") {
 		t.Error(headers)
 	}
-	if r, headers = runFilter(w.buildFilter(serviceCluster, `"filter_enforced":{"default_value":{}}`), w.newRequest(perUserLimits, "x-user: joe")); r != nil || !strings.Contains(headers, "x-envoy-ratelimited true") {
+	if r, headers = runFilter(w.buildFilter(serviceCluster, `"filter_enforced":{"default_value":{}}`),
+		w.newRequest(perUserLimits, "x-user: joe")); r != nil ||
+		!strings.Contains(headers, "x-envoy-ratelimited true") {
 		t.Errorf("not enforced: %+v, %s", r, headers)
 	}
 	n := w.service.requestCount()
-	if r, _ = runFilter(w.buildFilter(serviceCluster, `"filter_enabled":{"default_value":{}}`), w.newRequest(perUserLimits, "x-user: joe")); r != nil || w.service.requestCount() != n {
+	if r, _ = runFilter(w.buildFilter(serviceCluster, `"filter_enabled":{"default_value":{}}`),
+		w.newRequest(perUserLimits, "x-user: joe")); r != nil || w.service.requestCount() != n {
 		t.Errorf("not enabled: %+v", r)
 	}
-	if r, _ = runFilter(w.buildFilter(serviceCluster, `"request_type":"internal"`), w.newRequest(perUserLimits, "x-user: joe")); r != nil {
+	if r, _ = runFilter(w.buildFilter(serviceCluster, `"request_type":"internal"`),
+		w.newRequest(perUserLimits, "x-user: joe")); r != nil {
 		t.Errorf("for internal requests only: %+v", r)
 	}
 }
@@ -277,13 +304,17 @@ func TestServiceFailure(t *testing.T) {
 		if r, _ := runFilter(w.buildFilter(to, ""), w.newRequest(perUserLimits, "x-user: joe")); r != nil {
 			t.Errorf("%s: %+v", to, r)
 		}
-		r, headers := runFilter(w.buildFilter(to, `"failure_mode_deny":true`), w.newRequest(perUserLimits, "x-user: joe"))
-		if r == nil || r.Status != 500 || r.Body != "" || headers != "" || r.Details != "rate_limiter_error" || r.Flag != telemetry.FlagRateLimitServiceError {
+		r, headers := runFilter(w.buildFilter(to, `"failure_mode_deny":true`),
+			w.newRequest(perUserLimits, "x-user: joe"))
+		if r == nil || r.Status != 500 || r.Body != "" || headers != "" || r.Details != "rate_limiter_error" ||
+			r.Flag != telemetry.FlagRateLimitServiceError {
 			t.Errorf("%s: %+v %s", to, r, headers)
 		}
 	}
 	w.expectCounters(map[string]uint64{"error": 8, "failure_mode_allowed": 4})
-	if r, _ := runFilter(w.buildFilter(serviceCluster, `"failure_mode_deny_percent":{"default_value":{"numerator":100}},"status_on_error":{"code":503}`), w.newRequest(perUserLimits, "x-user: joe")); r == nil || r.Status != 503 {
+	if r, _ := runFilter(w.buildFilter(serviceCluster,
+		`"failure_mode_deny_percent":{"default_value":{"numerator":100}},"status_on_error":{"code":503}`),
+		w.newRequest(perUserLimits, "x-user: joe")); r == nil || r.Status != 503 {
 		t.Errorf("%+v", r)
 	}
 	// The service is well again, and asked at once.
@@ -322,7 +353,8 @@ func TestClientDisconnectsDuringCall(t *testing.T) {
 
 func TestRateLimitPrecedence(t *testing.T) {
 	w := newFixture(t)
-	const filterLimits, staged = `"rate_limits":[{"actions":[{"generic_key":{"descriptor_value":"filter"}}]}]`, `[{"stage":2,"actions":[{"generic_key":{"descriptor_value":"route"}}]}]`
+	const filterLimits, staged = `"rate_limits":[{"actions":[{"generic_key":{"descriptor_value":"filter"}}]}]`,
+		`[{"stage":2,"actions":[{"generic_key":{"descriptor_value":"route"}}]}]`
 	for _, c := range []struct{ filter, route, limits, want string }{
 		{``, ``, `[]`, "shop generic_key=host"},
 		{``, ``, staged, ""},
@@ -353,7 +385,8 @@ func TestApplyOnStreamDone(t *testing.T) {
 	w := newFixture(t)
 	w.service.setResponse(overLimitResponse)
 	x := w.newRequest(`[]`)
-	f := w.buildFilter(serviceCluster, `"rate_limits":[{"apply_on_stream_done":true,"hits_addend":{"format":"%BYTES_SENT%"},"actions":[{"generic_key":{"descriptor_value":"bytes"}}]}]`)
+	f := w.buildFilter(serviceCluster,
+		`"rate_limits":[{"apply_on_stream_done":true,"hits_addend":{"format":"%BYTES_SENT%"},"actions":[{"generic_key":{"descriptor_value":"bytes"}}]}]`)
 	if f.Request(x) != filter.Continue || w.service.requestCount() != 0 {
 		t.Fatal("asked too early")
 	}
@@ -377,7 +410,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		if !strings.Contains(config, "domain") {
 			config += `,"domain":"x"`
 		}
-		if _, err := w.compiler.New(filterName, ParseJSON(t, &limitv3.RateLimit{}, `{`+config+`}`)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := w.compiler.New(filterName, ParseJSON(t, &limitv3.RateLimit{}, `{`+config+`}`)); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", config, err, want)
 		}
 	}

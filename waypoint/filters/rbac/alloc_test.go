@@ -13,7 +13,8 @@ import (
 // The race detector makes sync.Pool drop things on purpose, hence the build constraint.
 func TestRequestDoesNotAllocate(t *testing.T) {
 	for name, rules := range map[string]string{
-		"get only": singlePolicyJSON("ALLOW", "ns[default]-policy[allow-get]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON),
+		"get only": singlePolicyJSON("ALLOW", "ns[default]-policy[allow-get]-rule[0]",
+			methodPermissionJSON("GET"), matchAnyJSON),
 		"who": singlePolicyJSON("ALLOW", "p", `{"destination_port":80}`,
 			`{"filter_state":{"key":"io.istio.peer_principal","string_match":{"exact":"`+Principal+`"}}}`),
 	} {
@@ -32,7 +33,8 @@ func TestRequestDoesNotAllocate(t *testing.T) {
 }
 
 func BenchmarkGetOnly(b *testing.B) {
-	f := buildHTTPFilter(b, metrics.NewStats(), `{"rules":`+singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
+	f := buildHTTPFilter(b, metrics.NewStats(),
+		`{"rules":`+singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	x := New("GET", "/")
 	b.ReportAllocs()
 	for b.Loop() {

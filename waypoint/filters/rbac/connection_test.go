@@ -26,7 +26,8 @@ import (
 // What is known of a connection after policy: the verdict, with a reason where it was denied, or where somebody wants one.
 func TestConnectionRecordsDecision(t *testing.T) {
 	port := func(action, p string) string {
-		return `"rules":` + singlePolicyJSON(action, "ns[shop]-policy[port]-rule[0]", `{"destination_port":`+p+`}`, matchAnyJSON)
+		return `"rules":` +
+			singlePolicyJSON(action, "ns[shop]-policy[port]-rule[0]", `{"destination_port":`+p+`}`, matchAnyJSON)
 	}
 	for _, c := range []struct {
 		config         string
@@ -37,13 +38,17 @@ func TestConnectionRecordsDecision(t *testing.T) {
 		{config: `"shadow_rules_stat_prefix":"x"`, passes: true},
 		{config: `"shadow_rules":{}`, passes: true},
 		{config: port("ALLOW", "80"), passes: true, policy: "shop/port"},
-		{config: port("ALLOW", "80"), wanted: telemetry.WantReasons, passes: true, policy: "shop/port", detail: "port is 80"},
+		{
+			config: port("ALLOW", "80"), wanted: telemetry.WantReasons, passes: true, policy: "shop/port",
+			detail: "port is 80",
+		},
 		{config: port("ALLOW", "90"), policy: telemetry.NoPolicy, detail: "port is 80, expected 90"},
 		{config: port("DENY", "80"), policy: "shop/port", detail: "port is 80"},
 		{config: port("DENY", "90"), passes: true, policy: telemetry.NoPolicy},
 		{config: port("DENY", "90"), wanted: telemetry.WantReasons, passes: true, policy: telemetry.NoPolicy},
 	} {
-		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp",`+c.config+`}`))
+		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
+			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp",`+c.config+`}`))
 		conn := New("GET", "/").Conn
 		conn.WantedDetails = c.wanted
 		passes := f.Connect(conn) == nil
@@ -51,7 +56,8 @@ func TestConnectionRecordsDecision(t *testing.T) {
 		if conn.Authz.Verdict != nil {
 			policy = conn.Authz.Policy
 		}
-		if passes != c.passes || policy != c.policy || (c.detail == "") != (conn.Authz.Detail == "") || !strings.Contains(conn.Authz.Detail, c.detail) {
+		if passes != c.passes || policy != c.policy || (c.detail == "") != (conn.Authz.Detail == "") ||
+			!strings.Contains(conn.Authz.Detail, c.detail) {
 			t.Errorf("%s: passes %t, policy %q, detail %q", c.config, passes, policy, conn.Authz.Detail)
 		}
 	}
@@ -71,8 +77,10 @@ func TestSNIWithTrailingDot(t *testing.T) {
 		{"ALLOW", "shop.example", "shop.example.", false},
 		{"ALLOW", "shop.example.", "shop.example.", false},
 	} {
-		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
-			singlePolicyJSON(c.action, "p", `{"requested_server_name":{"exact":"`+c.policy+`"}}`, matchAnyJSON)+`}`))
+		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
+			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+				singlePolicyJSON(c.action, "p", `{"requested_server_name":{"exact":"`+c.policy+`"}}`, matchAnyJSON)+
+				`}`))
 		conn := New("GET", "/").Conn
 		conn.RequestedServerName = c.sni
 		if passes := f.Connect(conn) == nil; passes != c.passes {
@@ -83,8 +91,9 @@ func TestSNIWithTrailingDot(t *testing.T) {
 
 // The reason why a name with a dot has passed is about the name as the client sent it.
 func TestReasonKeepsTrailingDot(t *testing.T) {
-	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
-		singlePolicyJSON("ALLOW", "p", `{"requested_server_name":{"prefix":"shop."}}`, matchAnyJSON)+`}`))
+	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
+		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+			singlePolicyJSON("ALLOW", "p", `{"requested_server_name":{"prefix":"shop."}}`, matchAnyJSON)+`}`))
 	conn := New("GET", "/").Conn
 	conn.RequestedServerName, conn.WantedDetails = "shop.example.", telemetry.WantReasons
 	if d := f.Connect(conn); d != nil || !strings.Contains(conn.Authz.Detail, `"shop.example."`) {
@@ -95,8 +104,11 @@ func TestReasonKeepsTrailingDot(t *testing.T) {
 // A client whose certificate has no URI goes by its DNS names, or by its subject.
 func TestPrincipalFallsBackToDNSOrSubject(t *testing.T) {
 	for name, passes := range map[string]bool{"web.example": true, "CN=web": true, "other.example": false} {
-		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
-			singlePolicyJSON("ALLOW", "p", matchAnyJSON, `{"authenticated":{"principal_name":{"exact":"`+name+`"}}}`)+`}`))
+		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
+			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+				singlePolicyJSON("ALLOW", "p", matchAnyJSON,
+					`{"authenticated":{"principal_name":{"exact":"`+name+`"}}}`)+
+				`}`))
 		conn := New("GET", "/").Conn
 		conn.TLS, conn.PeerDNSSANs, conn.PeerSubject = true, []string{"web.example"}, "CN=web"
 		if d := f.Connect(conn); (d == nil) != passes {
@@ -108,7 +120,8 @@ func TestPrincipalFallsBackToDNSOrSubject(t *testing.T) {
 // The prefix of a network filter's counters gets a dot if it has none. There are no counters per policy.
 func TestNetworkFilterCounters(t *testing.T) {
 	stats, rules := metrics.NewStats(), singlePolicyJSON("ALLOW", "p", matchAnyJSON, matchAnyJSON)
-	f := MustCompile(t, rbac.Network(rbac.Options{Stats: stats}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"db","rules":`+rules+`,"shadow_rules":`+rules+`}`))
+	f := MustCompile(t, rbac.Network(rbac.Options{Stats: stats}), "n",
+		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"db","rules":`+rules+`,"shadow_rules":`+rules+`}`))
 	f.Connect(New("GET", "/").Conn)
 	wantCounters(t, stats, map[string]uint64{"db.rbac.allowed": 1, "db.rbac.shadow_allowed": 1})
 	for _, name := range []string{"db.rbac.policy.p.allowed", "db.rbac.policy.p.shadow_allowed"} {
@@ -127,7 +140,10 @@ func TestNetworkFilterRejectsHTTPConfig(t *testing.T) {
 
 // An address that is not known matches a denial by it: there is no port 0 to be mistaken for.
 func TestUnknownDestinationMatchesDeny(t *testing.T) {
-	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+singlePolicyJSON("DENY", "p", `{"destination_ip":{"address_prefix":"10.0.0.0","prefix_len":8}}`, matchAnyJSON)+`}`))
+	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
+		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+			singlePolicyJSON("DENY", "p", `{"destination_ip":{"address_prefix":"10.0.0.0","prefix_len":8}}`,
+				matchAnyJSON)+`}`))
 	conn := New("GET", "/").Conn
 	conn.Local = netip.AddrPort{}
 	if f.Connect(conn) == nil {
@@ -144,15 +160,26 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 		principal, loggedSource, log string
 	}{
 		{"in the mesh", func(*filter.Conn) {}, Principal, Principal, "10.0.0.1"},
-		{"TLS outside of it", func(c *filter.Conn) { c.State, c.TLS, c.PeerURISAN = filter.State{}, true, "spiffe://elsewhere/x" }, "spiffe://elsewhere/x", "10.0.0.1", "10.0.0.1"},
-		{"a certificate without a URI", func(c *filter.Conn) { c.State, c.TLS = filter.State{}, true }, "", "10.0.0.1", "10.0.0.1"},
+		{
+			"TLS outside of it", func(c *filter.Conn) {
+				c.State, c.TLS, c.PeerURISAN = filter.State{}, true, "spiffe://elsewhere/x"
+			}, "spiffe://elsewhere/x", "10.0.0.1", "10.0.0.1",
+		},
+		{
+			"a certificate without a URI", func(c *filter.Conn) { c.State, c.TLS = filter.State{}, true }, "",
+			"10.0.0.1", "10.0.0.1",
+		},
 		{"nobody known", func(c *filter.Conn) { c.State = filter.State{} }, "", "10.0.0.1", "10.0.0.1"},
-		{"an address that is not known", func(c *filter.Conn) { c.State, c.Remote = filter.State{}, netip.AddrPort{} }, "", "", ""},
+		{
+			"an address that is not known",
+			func(c *filter.Conn) { c.State, c.Remote = filter.State{}, netip.AddrPort{} }, "", "", "",
+		},
 	} {
 		var audit, log strings.Builder
 		events := eventlog.New(slog.New(slog.NewJSONHandler(&log, nil)))
 		o := rbac.Options{Stats: metrics.NewStats(), AuditWriter: &audit, Denials: rbac.NewDenialLogger(events)}
-		f := MustCompile(t, rbac.Network(o), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+audited+`,"shadow_rules":`+audited+`}`))
+		f := MustCompile(t, rbac.Network(o), "n",
+			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+audited+`,"shadow_rules":`+audited+`}`))
 		conn := New("GET", "/").Conn
 		c.change(conn)
 		if f.Connect(conn) == nil {
@@ -174,7 +201,8 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 					Shadow                         bool
 				} `json:"rbac_audit_log"`
 			}
-			if err := json.Unmarshal([]byte(line), &l); err != nil || l.Line.Principal != c.principal || l.Line.Source != c.log || l.Line.Shadow != (i == 0) {
+			if err := json.Unmarshal([]byte(line), &l); err != nil || l.Line.Principal != c.principal ||
+				l.Line.Source != c.log || l.Line.Shadow != (i == 0) {
 				t.Errorf("%s: %s %v", c.what, line, err)
 			}
 			if l.Line.Destination != "10.96.0.10:80" {
@@ -196,7 +224,10 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 // Counters have the prefix of their connection manager. The time that policy takes is measured where somebody wants it, over all filters of policy.
 func TestStatPrefixAndPolicyTiming(t *testing.T) {
 	stats := metrics.NewStats()
-	f, err := rbac.HTTP(rbac.Options{Stats: stats}).NewWithStats("inbound", "n", ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", "ns[shop]-policy[get]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON)+`,"shadow_rules":`+singlePolicyJSON("DENY", "try", methodPermissionJSON("PUT"), matchAnyJSON)+`}`))
+	f, err := rbac.HTTP(rbac.Options{Stats: stats}).NewWithStats("inbound", "n",
+		ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", "ns[shop]-policy[get]-rule[0]",
+			methodPermissionJSON("GET"), matchAnyJSON)+`,"shadow_rules":`+
+			singlePolicyJSON("DENY", "try", methodPermissionJSON("PUT"), matchAnyJSON)+`}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -231,12 +262,16 @@ func (fakeRouteMetadata) Lookup(source telemetry.MetadataSource, namespace strin
 	if source != telemetry.MetadataRoute || namespace != "shop" {
 		return nil
 	}
-	return structpb.NewStructValue(&structpb.Struct{Fields: map[string]*structpb.Value{"level": structpb.NewStringValue("admin")}})
+	return structpb.NewStructValue(&structpb.Struct{
+		Fields: map[string]*structpb.Value{"level": structpb.NewStringValue("admin")},
+	})
 }
 
 // Policy may go by what the route says of itself. A request without metadata has none of it.
 func TestPolicyMatchesRouteMetadata(t *testing.T) {
-	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("DENY", "p", matchAnyJSON, `{"sourced_metadata":{"metadata_source":"ROUTE","metadata_matcher":{"filter":"shop","path":[{"key":"level"}],"value":{"string_match":{"exact":"admin"}}}}}`)+`}`)
+	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+
+		singlePolicyJSON("DENY", "p", matchAnyJSON,
+			`{"sourced_metadata":{"metadata_source":"ROUTE","metadata_matcher":{"filter":"shop","path":[{"key":"level"}],"value":{"string_match":{"exact":"admin"}}}}}`)+`}`)
 	x := New("GET", "/")
 	x.Record.Metadata = fakeRouteMetadata{}
 	if f.Request(x) != filter.Stop {
@@ -252,8 +287,11 @@ func TestPolicyMatchesRouteMetadata(t *testing.T) {
 // The shadow rules of a route report under its prefix, or under the filter's if it has none.
 func TestPerRouteShadowStatPrefix(t *testing.T) {
 	f := buildHTTPFilter(t, metrics.NewStats(), `{"shadow_rules_stat_prefix":"filter_"}`)
-	for prefix, key := range map[string]string{"": "filter_shadow_engine_result", "route_": "route_shadow_engine_result"} {
-		r, err := rbac.HTTP(rbac.Options{}).NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{}, `{"rbac":{"shadow_rules_stat_prefix":"`+prefix+`","shadow_rules":{}}}`))
+	for prefix, key := range map[string]string{
+		"": "filter_shadow_engine_result", "route_": "route_shadow_engine_result",
+	} {
+		r, err := rbac.HTTP(rbac.Options{}).NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{},
+			`{"rbac":{"shadow_rules_stat_prefix":"`+prefix+`","shadow_rules":{}}}`))
 		if err != nil {
 			t.Fatal(err)
 		}

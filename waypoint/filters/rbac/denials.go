@@ -100,14 +100,18 @@ func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string,
 	if reason == "" && set != nil {
 		reason = d.explainDecision(set, q, q.startTime())
 	}
-	l := &denialEvent{message: message, policy: v.Policy, rule: v.Rule, reason: cmp.Or(reason, v.Reason()), destination: q.request.Destination}
+	l := &denialEvent{
+		message: message, policy: v.Policy, rule: v.Rule, reason: cmp.Or(reason, v.Reason()),
+		destination: q.request.Destination,
+	}
 	if ok {
 		l.source = truncateAndClone(source)
 	} else if q.request.SourceIP.IsValid() {
 		l.source = q.request.SourceIP.String()
 	}
 	if q.exchange != nil {
-		l.request, l.host = truncateAndClone(q.request.Method+" "+withoutQuery(q.request.Path)), truncateAndClone(q.request.Authority)
+		l.request, l.host = truncateAndClone(q.request.Method+" "+withoutQuery(q.request.Path)),
+			truncateAndClone(q.request.Authority)
 		id, _ := q.exchange.Request.Get("x-request-id")
 		l.requestID = truncateAndClone(id)
 	}

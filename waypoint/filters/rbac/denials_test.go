@@ -44,7 +44,9 @@ func newDenialRecorder() *denialRecorder {
 		return a
 	}}))
 	l.events = eventlog.New(log)
-	l.Options = rbac.Options{Stats: metrics.NewStats(), Decisions: metrics.NewDecisions(time.Now), Denials: rbac.NewDenialLogger(l.events)}
+	l.Options = rbac.Options{
+		Stats: metrics.NewStats(), Decisions: metrics.NewDecisions(time.Now), Denials: rbac.NewDenialLogger(l.events),
+	}
 	return l
 }
 
@@ -73,7 +75,8 @@ func (l *denialRecorder) wantDecisionSeries(t *testing.T, want ...string) {
 }
 
 func formatAuthz(a *telemetry.Authz) string {
-	return fmt.Sprintf("%s|%s|%s|%s|%s", a.Field("policy"), a.Field("rule"), a.Field("action"), a.Field("result"), a.Field("reason"))
+	return fmt.Sprintf("%s|%s|%s|%s|%s", a.Field("policy"), a.Field("rule"), a.Field("action"), a.Field("result"),
+		a.Field("reason"))
 }
 
 const (
@@ -84,8 +87,11 @@ const (
 // Who denied it, and why: in the record, in one line of the log, and in the metric.
 func TestDenialsAreReported(t *testing.T) {
 	l := newDenialRecorder()
-	allow := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
-	deny := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("DENY", denyAdminRule, `{"url_path":{"path":{"prefix":"/admin"}}}`, matchAnyJSON)+`}`))
+	allow := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+		`{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
+	deny := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+		`{"rules":`+singlePolicyJSON("DENY", denyAdminRule, `{"url_path":{"path":{"prefix":"/admin"}}}`, matchAnyJSON)+
+			`}`))
 	through := func(x *filter.Exchange) *telemetry.Authz {
 		if deny.Request(x) == filter.Continue {
 			allow.Request(x)
@@ -94,20 +100,24 @@ func TestDenialsAreReported(t *testing.T) {
 	}
 
 	x := New("POST", "/cart?card=4111", "x-request-id: 42")
-	if got, want := formatAuthz(through(x)), `none||ALLOW|denied|no ALLOW policy matched: closest rule is shop/read rules[0]: method is "POST", expected "GET"`; got != want {
+	if got, want := formatAuthz(through(x)),
+		`none||ALLOW|denied|no ALLOW policy matched: closest rule is shop/read rules[0]: method is "POST", expected "GET"`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/admin/x")
-	if got, want := formatAuthz(through(x)), `shop/no-admin|2|DENY|denied|DENY policy shop/no-admin rules[2] matched: path is "/admin/x", which matches "/admin*"`; got != want {
+	if got, want := formatAuthz(through(x)),
+		`shop/no-admin|2|DENY|denied|DENY policy shop/no-admin rules[2] matched: path is "/admin/x", which matches "/admin*"`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
-	if got, want := formatAuthz(through(x)), `shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matches`; got != want {
+	if got, want := formatAuthz(through(x)),
+		`shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matches`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
 	x.Record.Wanted = telemetry.WantReasons
-	if got, want := formatAuthz(through(x)), `shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matched: method is "GET"`; got != want {
+	if got, want := formatAuthz(through(x)),
+		`shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matched: method is "GET"`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
@@ -118,8 +128,10 @@ func TestDenialsAreReported(t *testing.T) {
 
 	lines := l.flushLines(t)
 	want := []string{
-		`level=INFO msg="request denied" request="POST /cart" host=shop.example source=` + Principal + ` policy=none reason="no ALLOW policy matched: closest rule is shop/read rules[0]: method is \"POST\", expected \"GET\"" destination=10.96.0.10:80 request_id=42`,
-		`level=INFO msg="request denied" request="GET /admin/x" host=shop.example source=` + Principal + ` policy=shop/no-admin rule=2 reason="DENY policy shop/no-admin rules[2] matched: path is \"/admin/x\", which matches \"/admin*\"" destination=10.96.0.10:80`,
+		`level=INFO msg="request denied" request="POST /cart" host=shop.example source=` + Principal +
+			` policy=none reason="no ALLOW policy matched: closest rule is shop/read rules[0]: method is \"POST\", expected \"GET\"" destination=10.96.0.10:80 request_id=42`,
+		`level=INFO msg="request denied" request="GET /admin/x" host=shop.example source=` + Principal +
+			` policy=shop/no-admin rule=2 reason="DENY policy shop/no-admin rules[2] matched: path is \"/admin/x\", which matches \"/admin*\"" destination=10.96.0.10:80`,
 	}
 	if strings.Join(lines, "\n") != strings.Join(want, "\n") {
 		t.Errorf("log\n%s\nwant\n%s", strings.Join(lines, "\n"), strings.Join(want, "\n"))
@@ -133,12 +145,15 @@ func TestDenialsAreReported(t *testing.T) {
 // A dry run says what it would have done, and the record is about what was done.
 func TestDryRunDenialIsReported(t *testing.T) {
 	l := newDenialRecorder()
-	f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{"shadow_rules_stat_prefix":"istio_dry_run_deny_","shadow_rules":`+singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
+	f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+		`{"shadow_rules_stat_prefix":"istio_dry_run_deny_","shadow_rules":`+
+			singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue || x.Record.Authz.Verdict != nil {
 		t.Errorf("%+v", x.Record.Authz)
 	}
-	if got := strings.Join(l.flushLines(t), "\n"); !strings.Contains(got, `msg="request would be denied by a dry-run policy" request="GET /"`) ||
+	if got := strings.Join(l.flushLines(t),
+		"\n"); !strings.Contains(got, `msg="request would be denied by a dry-run policy" request="GET /"`) ||
 		!strings.Contains(got, `reason="DENY policy shop/no-admin rules[2] matched: method is \"GET\""`) {
 		t.Error(got)
 	}
@@ -148,22 +163,30 @@ func TestDryRunDenialIsReported(t *testing.T) {
 func TestDryRunAllowNextToEnforcedAllow(t *testing.T) {
 	l := newDenialRecorder()
 	l.Options.Stats = metrics.NewStats()
-	f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{"shadow_rules_stat_prefix":"istio_dry_run_allow_",`+
-		`"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`,"shadow_rules":`+singlePolicyJSON("ALLOW", "new", methodPermissionJSON("PUT"), matchAnyJSON)+`}`))
+	f := MustCompile(t, rbac.HTTP(l.Options), "n",
+		ParseJSON(t, &httpv3.RBAC{}, `{"shadow_rules_stat_prefix":"istio_dry_run_allow_",`+
+			`"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+
+			`,"shadow_rules":`+
+			singlePolicyJSON("ALLOW", "new", methodPermissionJSON("PUT"), matchAnyJSON)+`}`))
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue || metadataString(x, "istio_dry_run_allow_shadow_engine_result") != "denied" {
-		t.Errorf("metadata = %v, want an allowed request with Envoy's shadow result", x.Metadata.Struct(httpMetadataNamespace))
+		t.Errorf("metadata = %v, want an allowed request with Envoy's shadow result",
+			x.Metadata.Struct(httpMetadataNamespace))
 	}
 	if lines := strings.Join(l.flushLines(t), "\n"); lines != "" {
 		t.Errorf("logged %q, want nothing", lines)
 	}
 	l.wantDecisionSeries(t, `policy="none",action="ALLOW",result="denied",enforcement="dry_run"} 0`)
-	wantCounters(t, l.Options.Stats, map[string]uint64{"http.rbac.istio_dry_run_allow_.shadow_denied": 1, "http.rbac.allowed": 1})
+	wantCounters(t, l.Options.Stats, map[string]uint64{
+		"http.rbac.istio_dry_run_allow_.shadow_denied": 1, "http.rbac.allowed": 1,
+	})
 }
 
 func TestDeniedConnectionIsReported(t *testing.T) {
 	l := newDenialRecorder()
-	f := MustCompile(t, rbac.Network(l.Options), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+singlePolicyJSON("ALLOW", allowGetRule, `{"destination_port":9000}`, matchAnyJSON)+`}`))
+	f := MustCompile(t, rbac.Network(l.Options), "n", ParseJSON(t, &networkv3.RBAC{},
+		`{"stat_prefix":"tcp.","rules":`+
+			singlePolicyJSON("ALLOW", allowGetRule, `{"destination_port":9000}`, matchAnyJSON)+`}`))
 	c := New("GET", "/").Conn
 	if f.Connect(c) == nil {
 		t.Fatal("allowed")
@@ -172,7 +195,9 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 	if got := formatAuthz(&c.Authz); got != "none||ALLOW|denied|"+reason {
 		t.Error(got)
 	}
-	if got := strings.Join(l.flushLines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+` policy=none reason="`+reason+`; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=10.96.0.10:80` {
+	if got := strings.Join(l.flushLines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+
+		` policy=none reason="`+reason+
+		`; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=10.96.0.10:80` {
 		t.Error(got)
 	}
 }
@@ -180,8 +205,10 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 // Somebody who is denied on purpose, again and again, costs the log a line, and that of another policy is not pushed out.
 func TestDenialFloodIsRateLimited(t *testing.T) {
 	l := newDenialRecorder()
-	f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("POST"), matchAnyJSON)+`}`))
-	other := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
+	f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+		`{"rules":`+singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("POST"), matchAnyJSON)+`}`))
+	other := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+		`{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	start, explained := time.Now(), 0
 	const flood = 50_000
 	for range flood {
@@ -216,7 +243,8 @@ func TestDenialFloodIsRateLimited(t *testing.T) {
 
 func BenchmarkDenied(b *testing.B) {
 	o := rbac.Options{Stats: metrics.NewStats(), Denials: rbac.NewDenialLogger(eventlog.New(nil))}
-	f, err := rbac.HTTP(o).New("n", ParseJSON(b, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
+	f, err := rbac.HTTP(o).New("n", ParseJSON(b, &httpv3.RBAC{},
+		`{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	if err != nil {
 		b.Fatal(err)
 	}

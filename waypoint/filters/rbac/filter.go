@@ -172,7 +172,9 @@ func newFilterBase(base string, name filter.Named, f *rules.Filter, o Options) f
 // dryRun evaluates the shadow rules of p and writes the result to the metadata m.
 // The metadata and Envoy's counters show the shadow rules on their own. The log
 // and the decision metric show only denials that enforcing them would cause.
-func (j *filterBase) evaluateShadowRules(q *authzQuery, p *policySets, m *filter.Metadata, namespace string, keys rules.Keys) {
+func (j *filterBase) evaluateShadowRules(
+	q *authzQuery, p *policySets, m *filter.Metadata, namespace string, keys rules.Keys,
+) {
 	d := decideWithSNIVariants(p.Shadow, &q.request)
 	v := p.shadowOutcomes.lookup(&d)
 	j.shadowCounters.countDecision(&d, p.PerRuleStats)
@@ -200,7 +202,10 @@ func (p *policySets) enforcedAllowMatches(q *authzQuery, shadow *authz.Decision)
 }
 
 // note counts what the rules of p have decided, and writes it into the record, with the reason if that is wanted.
-func (j *filterBase) recordDecision(q *authzQuery, p *policySets, d *authz.Decision, v *PolicyOutcome, record *telemetry.Authz, wanted telemetry.Details) {
+func (j *filterBase) recordDecision(
+	q *authzQuery, p *policySets, d *authz.Decision, v *PolicyOutcome, record *telemetry.Authz,
+	wanted telemetry.Details,
+) {
 	j.enforcedCounters.countDecision(d, p.PerRuleStats)
 	if v.shouldReplace(record, d.Action) {
 		*record = telemetry.Authz{Verdict: &v.Verdict}

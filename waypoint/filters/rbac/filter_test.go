@@ -25,7 +25,8 @@ import (
 
 // one is the JSON of rules with one policy: an RBAC action, permissions and principals.
 func singlePolicyJSON(action, name, permission, principal string) string {
-	return fmt.Sprintf(`{"action":%q,"policies":{%q:{"permissions":[%s],"principals":[%s]}}}`, action, name, permission, principal)
+	return fmt.Sprintf(`{"action":%q,"policies":{%q:{"permissions":[%s],"principals":[%s]}}}`, action, name,
+		permission, principal)
 }
 
 const matchAnyJSON = `{"any":true}`
@@ -36,7 +37,8 @@ func methodPermissionJSON(m string) string {
 
 func buildHTTPFilter(t testing.TB, stats *metrics.Stats, config string) filter.HTTP {
 	t.Helper()
-	return MustCompile(t, rbac.HTTP(rbac.Options{Stats: stats}), "envoy.filters.http.rbac", ParseJSON(t, &httpv3.RBAC{}, config))
+	return MustCompile(t, rbac.HTTP(rbac.Options{Stats: stats}), "envoy.filters.http.rbac",
+		ParseJSON(t, &httpv3.RBAC{}, config))
 }
 
 func wantCounters(t testing.TB, stats *metrics.Stats, want map[string]uint64) {
@@ -56,7 +58,8 @@ const httpMetadataNamespace = "envoy.filters.http.rbac"
 
 func TestAllowAndDeny(t *testing.T) {
 	stats := metrics.NewStats()
-	f := buildHTTPFilter(t, stats, `{"rules":`+singlePolicyJSON("ALLOW", "ns[a]-policy[get only]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
+	f := buildHTTPFilter(t, stats, `{"rules":`+
+		singlePolicyJSON("ALLOW", "ns[a]-policy[get only]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue {
@@ -65,7 +68,8 @@ func TestAllowAndDeny(t *testing.T) {
 	if x.Record.Policy != "ns[a]-policy[get only]-rule[0]" {
 		t.Errorf("policy %q", x.Record.Policy)
 	}
-	if metadataString(x, "enforced_engine_result") != "allowed" || metadataString(x, "enforced_effective_policy_id") != x.Record.Policy {
+	if metadataString(x, "enforced_engine_result") != "allowed" ||
+		metadataString(x, "enforced_effective_policy_id") != x.Record.Policy {
 		t.Errorf("metadata %v", x.Metadata.Struct(httpMetadataNamespace))
 	}
 
@@ -74,17 +78,22 @@ func TestAllowAndDeny(t *testing.T) {
 		t.Fatal("POST was allowed")
 	}
 	r := x.TakeReply()
-	if r.Status != 403 || r.Body != "RBAC: access denied" || r.Details != "rbac_access_denied_matched_policy[none]" || r.Flag != 0 {
+	if r.Status != 403 || r.Body != "RBAC: access denied" ||
+		r.Details != "rbac_access_denied_matched_policy[none]" || r.Flag != 0 {
 		t.Errorf("%+v", r)
 	}
-	if x.Record.Policy != "" || metadataString(x, "enforced_engine_result") != "denied" || x.Metadata.Get(httpMetadataNamespace, "enforced_effective_policy_id") != nil {
+	if x.Record.Policy != "" || metadataString(x, "enforced_engine_result") != "denied" ||
+		x.Metadata.Get(httpMetadataNamespace, "enforced_effective_policy_id") != nil {
 		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.Struct(httpMetadataNamespace))
 	}
-	wantCounters(t, stats, map[string]uint64{"http.rbac.allowed": 1, "http.rbac.denied": 1, "http.rbac.shadow_allowed": 0, "http.rbac.shadow_denied": 0})
+	wantCounters(t, stats, map[string]uint64{
+		"http.rbac.allowed": 1, "http.rbac.denied": 1, "http.rbac.shadow_allowed": 0, "http.rbac.shadow_denied": 0,
+	})
 }
 
 func TestDenyNamesThePolicy(t *testing.T) {
-	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("DENY", "ns[a]-policy[no post]-rule[0]", methodPermissionJSON("POST"), matchAnyJSON)+`}`)
+	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+
+		singlePolicyJSON("DENY", "ns[a]-policy[no post]-rule[0]", methodPermissionJSON("POST"), matchAnyJSON)+`}`)
 	x := New("POST", "/")
 	if f.Request(x) != filter.Stop {
 		t.Fatal("POST was allowed")
@@ -99,8 +108,11 @@ func TestDenyNamesThePolicy(t *testing.T) {
 
 // Where routes do not look at path parameters, policy does not either: /admin;x is served as /admin.
 func TestPathParameters(t *testing.T) {
-	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("DENY", "no admin", `{"url_path":{"path":{"exact":"/admin"}}}`, matchAnyJSON)+`}`)
-	for path, denied := range map[string][2]bool{"/admin": {true, true}, "/admin;x": {false, true}, "/admin;x?a": {false, true}, "/other;x": {false, false}} {
+	f := buildHTTPFilter(t, metrics.NewStats(),
+		`{"rules":`+singlePolicyJSON("DENY", "no admin", `{"url_path":{"path":{"exact":"/admin"}}}`, matchAnyJSON)+`}`)
+	for path, denied := range map[string][2]bool{
+		"/admin": {true, true}, "/admin;x": {false, true}, "/admin;x?a": {false, true}, "/other;x": {false, false},
+	} {
 		for ignored, want := range map[bool]bool{false: denied[0], true: denied[1]} {
 			x := New("GET", path)
 			x.IgnorePathParameters = ignored
@@ -113,16 +125,19 @@ func TestPathParameters(t *testing.T) {
 
 // A policy sees that a request asks for another protocol, which the front end has taken off the headers.
 func TestPolicySeesUpgradeHeaders(t *testing.T) {
-	protocol := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("ALLOW", "p", `{"header":{"name":":protocol","present_match":true}}`, matchAnyJSON)+`}`)
+	protocol := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+
+		singlePolicyJSON("ALLOW", "p", `{"header":{"name":":protocol","present_match":true}}`, matchAnyJSON)+`}`)
 	x := New("GET", "/")
 	x.Request.Upgrade = "websocket"
 	if protocol.Request(x) != filter.Stop {
 		t.Error("a policy sees :protocol")
 	}
 	for _, header := range []string{
-		`{"header":{"name":"upgrade","string_match":{"exact":"websocket"}}}`, `{"header":{"name":"connection","string_match":{"exact":"Upgrade"}}}`,
+		`{"header":{"name":"upgrade","string_match":{"exact":"websocket"}}}`,
+		`{"header":{"name":"connection","string_match":{"exact":"Upgrade"}}}`,
 	} {
-		f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("DENY", "no websockets", header, matchAnyJSON)+`}`)
+		f := buildHTTPFilter(t, metrics.NewStats(),
+			`{"rules":`+singlePolicyJSON("DENY", "no websockets", header, matchAnyJSON)+`}`)
 		x := New("GET", "/")
 		if f.Request(x) != filter.Continue {
 			t.Error("a plain request was denied")
@@ -137,7 +152,8 @@ func TestPolicySeesUpgradeHeaders(t *testing.T) {
 
 // Rules that are absent enforce nothing; rules that are there and empty deny everything.
 func TestAbsentAndEmptyRules(t *testing.T) {
-	if buildHTTPFilter(t, metrics.NewStats(), `{"shadow_rules_stat_prefix":"istio_dry_run_allow_"}`).Request(New("GET", "/")) != filter.Continue {
+	if buildHTTPFilter(t, metrics.NewStats(),
+		`{"shadow_rules_stat_prefix":"istio_dry_run_allow_"}`).Request(New("GET", "/")) != filter.Continue {
 		t.Error("no rules: denied")
 	}
 	if buildHTTPFilter(t, metrics.NewStats(), `{"rules":{}}`).Request(New("GET", "/")) != filter.Stop {
@@ -148,29 +164,36 @@ func TestAbsentAndEmptyRules(t *testing.T) {
 func TestShadowRulesReportOnly(t *testing.T) {
 	stats := metrics.NewStats()
 	f := buildHTTPFilter(t, stats, `{"shadow_rules_stat_prefix":"istio_ext_authz_","shadow_rules":`+
-		singlePolicyJSON("DENY", "istio-ext-authz-opa-ns[a]-policy[p]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
+		singlePolicyJSON("DENY", "istio-ext-authz-opa-ns[a]-policy[p]-rule[0]", methodPermissionJSON("GET"),
+			matchAnyJSON)+`}`)
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue {
 		t.Fatal("shadow rules denied")
 	}
 	if metadataString(x, "istio_ext_authz_shadow_engine_result") != "denied" ||
-		metadataString(x, "istio_ext_authz_shadow_effective_policy_id") != "istio-ext-authz-opa-ns[a]-policy[p]-rule[0]" {
+		metadataString(x,
+			"istio_ext_authz_shadow_effective_policy_id") != "istio-ext-authz-opa-ns[a]-policy[p]-rule[0]" {
 		t.Errorf("metadata %v", x.Metadata.Struct(httpMetadataNamespace))
 	}
 	if x.Record.Policy != "" {
 		t.Errorf("a shadow policy decided: %q", x.Record.Policy)
 	}
 	// A second filter of the chain whose rules do not match leaves the first one's policy.
-	g := buildHTTPFilter(t, stats, `{"shadow_rules_stat_prefix":"istio_ext_authz_","shadow_rules":`+singlePolicyJSON("DENY", "other", methodPermissionJSON("PUT"), matchAnyJSON)+`}`)
+	g := buildHTTPFilter(t, stats, `{"shadow_rules_stat_prefix":"istio_ext_authz_","shadow_rules":`+
+		singlePolicyJSON("DENY", "other", methodPermissionJSON("PUT"), matchAnyJSON)+`}`)
 	g.Request(x)
-	if metadataString(x, "istio_ext_authz_shadow_effective_policy_id") == "" || metadataString(x, "istio_ext_authz_shadow_engine_result") != "allowed" {
+	if metadataString(x, "istio_ext_authz_shadow_effective_policy_id") == "" ||
+		metadataString(x, "istio_ext_authz_shadow_engine_result") != "allowed" {
 		t.Errorf("metadata %v", x.Metadata.Struct(httpMetadataNamespace))
 	}
-	wantCounters(t, stats, map[string]uint64{"http.rbac.istio_ext_authz_.shadow_denied": 1, "http.rbac.istio_ext_authz_.shadow_allowed": 1})
+	wantCounters(t, stats, map[string]uint64{
+		"http.rbac.istio_ext_authz_.shadow_denied": 1, "http.rbac.istio_ext_authz_.shadow_allowed": 1,
+	})
 }
 
 func TestLogActionOnlySetsHint(t *testing.T) {
-	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("LOG", "audit", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
+	f := buildHTTPFilter(t, metrics.NewStats(),
+		`{"rules":`+singlePolicyJSON("LOG", "audit", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	for m, want := range map[string]bool{"GET": true, "PUT": false} {
 		x := New(m, "/")
 		if f.Request(x) != filter.Continue || x.Record.Policy != "" {
@@ -195,14 +218,17 @@ func TestAttributes(t *testing.T) {
 		mismatch              func(x *filter.Exchange)
 	}{
 		"principal": {
-			principal: `{"filter_state":{"key":"io.istio.peer_principal","string_match":{"exact":"` + Principal + `"}}}`,
+			principal: `{"filter_state":{"key":"io.istio.peer_principal","string_match":{"exact":"` +
+				Principal + `"}}}`,
 			mismatch: func(x *filter.Exchange) {
 				x.Conn.State.Set(filter.PeerPrincipalKey, "spiffe://cluster.local/ns/x/sa/web", filter.NotShared)
 			},
 		},
 		"the request's own state comes first": {
 			principal: `{"filter_state":{"key":"io.istio.peer_principal","string_match":{"exact":"spiffe://mine"}}}`,
-			change:    func(x *filter.Exchange) { x.State.Set(filter.PeerPrincipalKey, "spiffe://mine", filter.NotShared) },
+			change: func(x *filter.Exchange) {
+				x.State.Set(filter.PeerPrincipalKey, "spiffe://mine", filter.NotShared)
+			},
 		},
 		"direct_remote_ip is the HBONE peer's": {
 			principal: `{"direct_remote_ip":{"address_prefix":"10.0.0.0","prefix_len":24}}`,
@@ -216,7 +242,8 @@ func TestAttributes(t *testing.T) {
 		"remote_ip is the client's": {
 			principal: `{"remote_ip":{"address_prefix":"192.0.2.1","prefix_len":32}}`,
 			change: func(x *filter.Exchange) {
-				x.Record.DownstreamRemote, x.Record.DownstreamDirectRemote = netip.MustParseAddrPort("192.0.2.1:0"), x.Conn.Remote
+				x.Record.DownstreamRemote, x.Record.DownstreamDirectRemote = netip.MustParseAddrPort("192.0.2.1:0"),
+					x.Conn.Remote
 			},
 		},
 		"destination_ip": {
@@ -264,7 +291,8 @@ func TestAttributes(t *testing.T) {
 			if c.principal == "" {
 				c.principal = matchAnyJSON
 			}
-			f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("ALLOW", "p", c.permission, c.principal)+`}`)
+			f := buildHTTPFilter(t, metrics.NewStats(),
+				`{"rules":`+singlePolicyJSON("ALLOW", "p", c.permission, c.principal)+`}`)
 			x := New("GET", "/")
 			if c.change != nil {
 				c.change(x)
@@ -286,7 +314,8 @@ func TestAttributes(t *testing.T) {
 func TestPerRoute(t *testing.T) {
 	stats := metrics.NewStats()
 	c := rbac.HTTP(rbac.Options{Stats: stats})
-	f := buildHTTPFilter(t, stats, `{"rules_stat_prefix":"mine_","rules":`+singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
+	f := buildHTTPFilter(t, stats, `{"rules_stat_prefix":"mine_","rules":`+
+		singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	route := func(config string) any {
 		r, err := c.NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{}, config))
 		if err != nil {
@@ -295,8 +324,10 @@ func TestPerRoute(t *testing.T) {
 		return r
 	}
 	x := New("PUT", "/")
-	SetPerRoute(x, route(`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "put", methodPermissionJSON("PUT"), matchAnyJSON)+`}}`))
-	if f.Request(x) != filter.Continue || x.Record.Policy != "put" || metadataString(x, "mine_enforced_engine_result") != "allowed" {
+	SetPerRoute(x,
+		route(`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "put", methodPermissionJSON("PUT"), matchAnyJSON)+`}}`))
+	if f.Request(x) != filter.Continue || x.Record.Policy != "put" ||
+		metadataString(x, "mine_enforced_engine_result") != "allowed" {
 		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.Struct(httpMetadataNamespace))
 	}
 	x = New("PUT", "/")
@@ -309,7 +340,9 @@ func TestPerRoute(t *testing.T) {
 	if f.Request(x) != filter.Continue {
 		t.Error("a route without rbac enforces nothing")
 	}
-	if _, err := c.NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{}, `{"rbac":{"matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}}`)); err == nil || !strings.Contains(err.Error(), "rbac.matcher.on_no_match.keep_matching") {
+	if _, err := c.NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{},
+		`{"rbac":{"matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}}`)); err == nil ||
+		!strings.Contains(err.Error(), "rbac.matcher.on_no_match.keep_matching") {
 		t.Errorf("error %v", err)
 	}
 }
@@ -321,7 +354,8 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 		`{"shadow_matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}`,
 		`{"rules":{"policies":{"p":{"permissions":[{"any":true}],"principals":[{"any":true}],"condition":{}}}}}`,
 	} {
-		if f, err := rbac.HTTP(rbac.Options{Stats: metrics.NewStats()}).New("n", ParseJSON(t, &httpv3.RBAC{}, config)); err == nil {
+		if f, err := rbac.HTTP(rbac.Options{Stats: metrics.NewStats()}).New("n",
+			ParseJSON(t, &httpv3.RBAC{}, config)); err == nil {
 			t.Errorf("%s compiled to %v", config, f)
 		}
 	}
@@ -332,22 +366,29 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 
 func TestNetworkFilter(t *testing.T) {
 	stats := metrics.NewStats()
-	f := MustCompile(t, rbac.Network(rbac.Options{Stats: stats}), "envoy.filters.network.rbac", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.",
+	f := MustCompile(t, rbac.Network(rbac.Options{Stats: stats}), "envoy.filters.network.rbac",
+		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.",
 		"shadow_rules_stat_prefix":"istio_dry_run_allow_","shadow_rules":{},"rules":`+
-		singlePolicyJSON("DENY", "ns[a]-policy[no 9000]-rule[0]", `{"destination_port":9000}`, `{"filter_state":{"key":"io.istio.peer_principal","string_match":{"prefix":"spiffe://cluster.local/"}}}`)+`}`))
+			singlePolicyJSON("DENY", "ns[a]-policy[no 9000]-rule[0]", `{"destination_port":9000}`,
+				`{"filter_state":{"key":"io.istio.peer_principal","string_match":{"prefix":"spiffe://cluster.local/"}}}`)+`}`))
 	conn := New("GET", "/").Conn
 	if d := f.Connect(conn); d != nil {
 		t.Errorf("port 80: %+v", d)
 	}
 	conn.Local = netip.MustParseAddrPort("10.96.0.10:9000")
-	if d := f.Connect(conn); d == nil || d.Details != "rbac_access_denied_matched_policy[ns[a]-policy[no_9000]-rule[0]]" || d.Flag != 0 {
+	if d := f.Connect(conn); d == nil ||
+		d.Details != "rbac_access_denied_matched_policy[ns[a]-policy[no_9000]-rule[0]]" || d.Flag != 0 {
 		t.Errorf("port 9000: %+v", d)
 	}
-	wantCounters(t, stats, map[string]uint64{"tcp.rbac.allowed": 1, "tcp.rbac.denied": 1, "tcp.rbac.istio_dry_run_allow_.shadow_denied": 2})
+	wantCounters(t, stats, map[string]uint64{
+		"tcp.rbac.allowed": 1, "tcp.rbac.denied": 1, "tcp.rbac.istio_dry_run_allow_.shadow_denied": 2,
+	})
 	if len(Notes(f)) != 1 {
 		t.Errorf("notes %q", Notes(f))
 	}
-	if _, err := rbac.Network(rbac.Options{Stats: stats}).New("n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)); err == nil {
+	if _, err := rbac.Network(rbac.Options{Stats: stats}).New("n",
+		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+			singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)); err == nil {
 		t.Error("header rules compiled for a connection")
 	}
 }
@@ -366,7 +407,11 @@ func headerMatcherTreeJSON(action map[string]string) string {
 
 // What a real Envoy 1.40 answers and writes for the same tree.
 func TestMatcherTree(t *testing.T) {
-	tree := headerMatcherTreeJSON(map[string]string{"1": fmt.Sprintf(matcherActionFormat, "log it", "LOG"), "2": fmt.Sprintf(matcherActionFormat, "deny it", "DENY"), "3": fmt.Sprintf(matcherActionFormat, "allow it", "ALLOW")})
+	tree := headerMatcherTreeJSON(map[string]string{
+		"1": fmt.Sprintf(matcherActionFormat, "log it", "LOG"),
+		"2": fmt.Sprintf(matcherActionFormat, "deny it", "DENY"),
+		"3": fmt.Sprintf(matcherActionFormat, "allow it", "ALLOW"),
+	})
 	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":{},"matcher":`+tree+`,"shadow_matcher":`+tree+`}`)
 	for _, c := range []struct {
 		value, policy, details, hint string
@@ -382,8 +427,10 @@ func TestMatcherTree(t *testing.T) {
 			t.Errorf("%s: passed %v, details %q", c.value, passed, details)
 		}
 		result := map[bool]string{true: "allowed", false: "denied"}[passed]
-		if metadataString(x, "enforced_effective_policy_id") != c.policy || metadataString(x, "enforced_engine_result") != result ||
-			metadataString(x, "shadow_effective_policy_id") != c.policy || metadataString(x, "shadow_engine_result") != result {
+		if metadataString(x, "enforced_effective_policy_id") != c.policy ||
+			metadataString(x, "enforced_engine_result") != result ||
+			metadataString(x, "shadow_effective_policy_id") != c.policy ||
+			metadataString(x, "shadow_engine_result") != result {
 			t.Errorf("%s: metadata %v", c.value, x.Metadata.Struct(httpMetadataNamespace))
 		}
 		hint := ""
@@ -402,13 +449,15 @@ func TestMatcherTree(t *testing.T) {
 // Counters per policy have Envoy's names, and only those that were counted are there.
 func TestPerRuleStats(t *testing.T) {
 	stats := metrics.NewStats()
-	f := buildHTTPFilter(t, stats, `{"track_per_rule_stats":true,"rules_stat_prefix":"r_","rules":`+singlePolicyJSON("ALLOW", "ns[a]-policy[b c.d]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON)+
+	f := buildHTTPFilter(t, stats, `{"track_per_rule_stats":true,"rules_stat_prefix":"r_","rules":`+
+		singlePolicyJSON("ALLOW", "ns[a]-policy[b c.d]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON)+
 		`,"shadow_rules":`+singlePolicyJSON("DENY", "sh.p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	f.Request(New("GET", "/"))
 	f.Request(New("GET", "/"))
 	f.Request(New("PUT", "/"))
 	wantCounters(t, stats, map[string]uint64{
-		"http.rbac.r_.allowed": 2, "http.rbac.r_.denied": 1, "http.rbac.shadow_denied": 2, "http.rbac.shadow_allowed": 1,
+		"http.rbac.r_.allowed": 2, "http.rbac.r_.denied": 1, "http.rbac.shadow_denied": 2,
+		"http.rbac.shadow_allowed":                                1,
 		"http.rbac.r_.policy.ns[a]-policy[b c.d]-rule[0].allowed": 2, "http.rbac.policy.sh.p.shadow_denied": 2,
 	})
 	if _, ok := stats.Lookup("http.rbac.r_.policy.ns[a]-policy[b c.d]-rule[0].denied"); ok {
@@ -416,7 +465,8 @@ func TestPerRuleStats(t *testing.T) {
 	}
 	// A route may turn it off, or on.
 	x := New("GET", "/")
-	r, err := rbac.HTTP(rbac.Options{Stats: stats}).NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{}, `{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "route", methodPermissionJSON("GET"), matchAnyJSON)+`}}`))
+	r, err := rbac.HTTP(rbac.Options{Stats: stats}).NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{},
+		`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "route", methodPermissionJSON("GET"), matchAnyJSON)+`}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -430,16 +480,21 @@ func TestPerRuleStats(t *testing.T) {
 
 func TestAudit(t *testing.T) {
 	audited := func(rules, condition string) string {
-		return strings.TrimSuffix(rules, "}") + `,"audit_logging_options":{"audit_condition":"` + condition + `","logger_configs":[{"audit_logger":
+		return strings.TrimSuffix(rules, "}") + `,"audit_logging_options":{"audit_condition":"` + condition +
+			`","logger_configs":[{"audit_logger":
 			{"name":"s","typed_config":{"@type":"type.googleapis.com/envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog"}}}]}}`
 	}
 	var out strings.Builder
 	o := rbac.Options{Stats: metrics.NewStats(), AuditWriter: &out}
-	f := MustCompile(t, rbac.HTTP(o), "my-filter", ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+audited(singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON), "ON_DENY")+
-		`,"shadow_rules":`+audited(singlePolicyJSON("DENY", "dry", methodPermissionJSON("GET"), matchAnyJSON), "ON_DENY_AND_ALLOW")+`}`))
+	f := MustCompile(t, rbac.HTTP(o), "my-filter", ParseJSON(t, &httpv3.RBAC{},
+		`{"rules":`+audited(singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON), "ON_DENY")+
+			`,"shadow_rules":`+audited(singlePolicyJSON("DENY", "dry", methodPermissionJSON("GET"), matchAnyJSON),
+			"ON_DENY_AND_ALLOW")+`}`))
 	f.Request(New("GET", "/a?token=secret"))
 	f.Request(New("PUT", "/b"))
-	network := MustCompile(t, rbac.Network(o), "tcp-filter", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+audited(singlePolicyJSON("ALLOW", "p", `{"destination_port":1}`, matchAnyJSON), "ON_DENY")+`}`))
+	network := MustCompile(t, rbac.Network(o), "tcp-filter",
+		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+			audited(singlePolicyJSON("ALLOW", "p", `{"destination_port":1}`, matchAnyJSON), "ON_DENY")+`}`))
 	network.Connect(New("GET", "/").Conn)
 
 	var got []string
@@ -450,7 +505,8 @@ func TestAudit(t *testing.T) {
 		if err := json.Unmarshal([]byte(line), &l); err != nil {
 			t.Fatal(err)
 		}
-		got = append(got, fmt.Sprint(l.Line["policy_name"], " ", l.Line["matched_rule"], " ", l.Line["authorized"], " shadow ", l.Line["shadow"], " ", l.Line["principal"], " ", l.Line["rpc_method"]))
+		got = append(got, fmt.Sprint(l.Line["policy_name"], " ", l.Line["matched_rule"], " ", l.Line["authorized"],
+			" shadow ", l.Line["shadow"], " ", l.Line["principal"], " ", l.Line["rpc_method"]))
 	}
 	want := []string{
 		"my-filter dry false shadow true " + Principal + " /a",
@@ -464,7 +520,8 @@ func TestAudit(t *testing.T) {
 }
 
 func TestDelayDeny(t *testing.T) {
-	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","delay_deny":"0.5s","rules":{}}`))
+	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
+		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","delay_deny":"0.5s","rules":{}}`))
 	if d := f.Connect(New("GET", "/").Conn); d == nil || d.Delay != 500*time.Millisecond {
 		t.Errorf("%+v", d)
 	}
@@ -503,7 +560,8 @@ func TestRecordedIstiodConfig(t *testing.T) {
 		case *networkv3.RBAC:
 			seen["tcp"]++
 			f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "envoy.filters.network.rbac", m)
-			if d := f.Connect(New("GET", "/").Conn); d == nil || d.Details != "rbac_access_denied_matched_policy[none]" {
+			if d := f.Connect(New("GET", "/").Conn); d == nil ||
+				d.Details != "rbac_access_denied_matched_policy[none]" {
 				t.Errorf("%s: an ALLOW policy about HTTP must deny TCP: %+v", e.Chain, d)
 			}
 		}

@@ -48,7 +48,8 @@ func (f *networkFilter) ReadsServerName() bool { return f.needsServerName }
 func (f *networkFilter) Notes() []string {
 	notes := slices.Clone(f.Filter.Notes)
 	if f.Shadow != nil && f.ShadowRulesStatPrefix != extAuthzStatPrefix {
-		notes = append(notes, "shadow rules: results are counted in metrics but are not available to access logs as dynamic metadata")
+		notes = append(notes,
+			"shadow rules: results are counted in metrics but are not available to access logs as dynamic metadata")
 	}
 	return notes
 }

@@ -46,10 +46,14 @@ func newOutcomeTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decision
 		if vs.byKey[k] != nil {
 			continue // a tree may have a name several times
 		}
-		v := &PolicyOutcome{Verdict: describeDecision(d, names), dryRun: dryRun, policyNameValue: structpb.NewStringValue(d.Policy)}
+		v := &PolicyOutcome{
+			Verdict: describeDecision(d, names), dryRun: dryRun, policyNameValue: structpb.NewStringValue(d.Policy),
+		}
 		vs.byKey[k] = v
 		all = append(all, v)
-		labels = append(labels, metrics.DecisionLabels{Policy: v.Policy, Action: v.Action, Allowed: v.Allowed, DryRun: dryRun})
+		labels = append(labels, metrics.DecisionLabels{
+			Policy: v.Policy, Action: v.Action, Allowed: v.Allowed, DryRun: dryRun,
+		})
 	}
 	counters, release := counts.Use(labels)
 	for i, v := range all {

@@ -23,7 +23,8 @@ func newDenyGetPolicySet(t *testing.T, headers int) *authz.PolicySet {
 		permissions = append(permissions, fmt.Sprintf(`{"header":{"name":"x-%d","present_match":true}}`, i))
 	}
 	f, err := rules.FromHTTP(filtertest.ParseJSON(t, &httpv3.RBAC{},
-		`{"rules":{"action":"DENY","policies":{"p":{"permissions":[`+strings.Join(permissions, ",")+`],"principals":[{"any":true}]}}}}`))
+		`{"rules":{"action":"DENY","policies":{"p":{"permissions":[`+strings.Join(permissions, ",")+
+			`],"principals":[{"any":true}]}}}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +66,8 @@ func TestReasonBudgetCost(t *testing.T) {
 	defer q.release()
 	d := &DenialLogger{clauseBudget: tokenBucket{tokens: 5000, lastRefill: at}}
 	d.explainDecision(set, q, at)
-	if want := 5000 - reasonBaseCost - set.Why(&q.request, maxClausesPerReason).Spent; d.clauseBudget.tokens != float64(want) {
+	if want := 5000 - reasonBaseCost - set.Why(&q.request,
+		maxClausesPerReason).Spent; d.clauseBudget.tokens != float64(want) {
 		t.Errorf("%v clauses are left, want %d", d.clauseBudget.tokens, want)
 	}
 }

@@ -19,7 +19,9 @@ func NewCustomOutcome(base telemetry.Verdict, dryRun bool, decisions *metrics.De
 	if decisions == nil {
 		return v
 	}
-	counters, release := decisions.Use([]metrics.DecisionLabels{{Policy: v.Policy, Action: v.Action, Allowed: v.Allowed, DryRun: dryRun}})
+	counters, release := decisions.Use([]metrics.DecisionLabels{
+		{Policy: v.Policy, Action: v.Action, Allowed: v.Allowed, DryRun: dryRun},
+	})
 	v.counter = counters[0]
 	runtime.AddCleanup(v, func(release func()) { release() }, release)
 	return v

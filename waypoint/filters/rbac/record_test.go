@@ -40,11 +40,17 @@ func TestCustomOutcomeIsRecorded(t *testing.T) {
 		{true, true, "it says yes", "", "allowed dry_run", "", ""},
 		{false, false, "it says no", "shop/opa||CUSTOM|denied|it says no", "denied enforced", "denied", "it says no"},
 		{false, true, "it says no", "", "denied dry_run", "would be denied by a dry-run policy", "it says no"},
-		{false, false, "", "shop/opa||CUSTOM|denied|CUSTOM policy shop/opa matches", "denied enforced", "denied", "CUSTOM policy shop/opa matches"},
+		{
+			false, false, "", "shop/opa||CUSTOM|denied|CUSTOM policy shop/opa matches", "denied enforced", "denied",
+			"CUSTOM policy shop/opa matches",
+		},
 	} {
-		for subject, requestAttrs := range map[string]string{"request": `request="GET /" host=shop.example `, "connection": ""} {
+		for subject, requestAttrs := range map[string]string{
+			"request": `request="GET /" host=shop.example `, "connection": "",
+		} {
 			l, x := newDenialRecorder(), New("GET", "/")
-			v := rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM", Allowed: c.allowed}, c.dryRun, l.Decisions)
+			v := rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM", Allowed: c.allowed},
+				c.dryRun, l.Decisions)
 			a := &x.Record.Authz
 			if subject == "request" {
 				l.Denials.RecordRequest(x, v, c.reason)
@@ -63,7 +69,9 @@ func TestCustomOutcomeIsRecorded(t *testing.T) {
 				t.Errorf("%s: series %q, want %q", subject, got, want)
 			}
 			if c.message != "" {
-				line = fmt.Sprintf(`level=INFO msg="%s %s" %ssource=%s policy=shop/opa reason=%q destination=10.96.0.10:80`, subject, c.message, requestAttrs, Principal, c.logged)
+				line = fmt.Sprintf(
+					`level=INFO msg="%s %s" %ssource=%s policy=shop/opa reason=%q destination=10.96.0.10:80`, subject,
+					c.message, requestAttrs, Principal, c.logged)
 			}
 			if got := strings.Join(l.flushLines(t), "\n"); got != line {
 				t.Errorf("log\n%s\nwant\n%s", got, line)
@@ -74,7 +82,8 @@ func TestCustomOutcomeIsRecorded(t *testing.T) {
 
 func TestCustomOutcomeWithoutMetric(t *testing.T) {
 	x := New("GET", "/")
-	rbac.NewDenialLogger(nil).RecordRequest(x, rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, nil), "it says no")
+	rbac.NewDenialLogger(nil).RecordRequest(x,
+		rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, nil), "it says no")
 	if got := formatAuthz(&x.Record.Authz); got != "shop/opa||CUSTOM|denied|it says no" {
 		t.Error(got)
 	}
@@ -94,7 +103,8 @@ func TestDenialLogGrouping(t *testing.T) {
 	} {
 		l := newDenialRecorder()
 		for _, d := range []denial{first, second} {
-			v := rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Rule: d.rule, Action: "CUSTOM"}, false, l.Decisions)
+			v := rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Rule: d.rule, Action: "CUSTOM"},
+				false, l.Decisions)
 			l.Denials.RecordRequest(New(d.method, d.path), v, d.reason)
 		}
 		if lines := l.flushLines(t); len(lines) != want {
@@ -113,7 +123,8 @@ func TestShadowRuleReporting(t *testing.T) {
 		{"istio_dry_run_deny_", "90", "allowed", "none DENY allowed dry_run 1; p DENY denied dry_run 0", false, true},
 		{"istio_ext_authz_", "80", "denied", "", false, false},
 	} {
-		config := `"shadow_rules_stat_prefix":"` + c.prefix + `","shadow_rules":` + singlePolicyJSON("DENY", "p", `{"destination_port":`+c.port+`}`, matchAnyJSON)
+		config := `"shadow_rules_stat_prefix":"` + c.prefix + `","shadow_rules":` +
+			singlePolicyJSON("DENY", "p", `{"destination_port":`+c.port+`}`, matchAnyJSON)
 		check := func(l *denialRecorder, f any, m *filter.Metadata, namespace string) {
 			t.Helper()
 			if got := m.Get(namespace, c.prefix+"shadow_engine_result").GetStringValue(); got != c.result {
@@ -135,7 +146,8 @@ func TestShadowRuleReporting(t *testing.T) {
 		check(l, f, &x.Metadata, httpMetadataNamespace)
 
 		l = newDenialRecorder()
-		network := MustCompile(t, rbac.Network(l.Options), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.",`+config+`}`))
+		network := MustCompile(t, rbac.Network(l.Options), "n",
+			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.",`+config+`}`))
 		network.Connect(x.Conn)
 		check(l, network, &x.Conn.Metadata, "envoy.filters.network.rbac")
 		if notes := Notes(network); (len(notes) > 0) != c.noted {
@@ -146,7 +158,9 @@ func TestShadowRuleReporting(t *testing.T) {
 
 // Of several filters that let a request pass, the record names the policy that allowed it. Rules that only log have no say.
 func TestRecordedPolicyAcrossFilters(t *testing.T) {
-	allow, deny, log := singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON), singlePolicyJSON("DENY", "put", methodPermissionJSON("PUT"), matchAnyJSON), singlePolicyJSON("LOG", "audit", methodPermissionJSON("GET"), matchAnyJSON)
+	allow, deny, log := singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON),
+		singlePolicyJSON("DENY", "put", methodPermissionJSON("PUT"), matchAnyJSON),
+		singlePolicyJSON("LOG", "audit", methodPermissionJSON("GET"), matchAnyJSON)
 	for _, c := range []struct {
 		chain []string
 		want  string // "": there is no verdict
@@ -174,7 +188,8 @@ func TestRecordedPolicyAcrossFilters(t *testing.T) {
 func TestUnusedDecisionSeriesExpire(t *testing.T) {
 	var hours atomic.Int64
 	d := metrics.NewDecisions(func() time.Time { return time.Unix(3600*hours.Add(1), 0) })
-	f := MustCompile(t, rbac.HTTP(rbac.Options{Stats: metrics.NewStats(), Decisions: d}), "n", ParseJSON(t, &httpv3.RBAC{}, `{"rules":{}}`))
+	f := MustCompile(t, rbac.HTTP(rbac.Options{Stats: metrics.NewStats(), Decisions: d}), "n",
+		ParseJSON(t, &httpv3.RBAC{}, `{"rules":{}}`))
 	v := rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, d)
 	runtime.GC()
 	if got := formatDecisionSeries(d); got != "none ALLOW denied enforced 0; shop/opa CUSTOM denied enforced 0" {

@@ -17,7 +17,8 @@ func readsServerName(c *networkv3.RBAC) bool {
 	}
 	for _, rules := range []*rbacv3.RBAC{c.GetRules(), c.GetShadowRules()} {
 		for _, policy := range rules.GetPolicies() {
-			if policy.GetCondition() != nil || policy.GetCheckedCondition() != nil || slices.ContainsFunc(policy.GetPermissions(), permissionReadsServerName) {
+			if policy.GetCondition() != nil || policy.GetCheckedCondition() != nil ||
+				slices.ContainsFunc(policy.GetPermissions(), permissionReadsServerName) {
 				return true
 			}
 		}

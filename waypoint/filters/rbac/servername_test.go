@@ -23,17 +23,22 @@ func TestReadsServerName(t *testing.T) {
 		`{"and_rules":{"rules":[{"any":true},{"not_rule":{"any":true}}]}}`: false,
 	} {
 		for _, field := range []string{"rules", "shadow_rules"} {
-			f := filtertest.MustCompile(t, Network(Options{Stats: metrics.NewStats()}), "rbac", filtertest.ParseJSON(t, &networkv3.RBAC{},
-				`{"stat_prefix":"tcp.","`+field+`":{"policies":{"p":{"permissions":[`+permission+`],"principals":[{"any":true}]}}}}`))
+			f := filtertest.MustCompile(t, Network(Options{Stats: metrics.NewStats()}), "rbac",
+				filtertest.ParseJSON(t, &networkv3.RBAC{},
+					`{"stat_prefix":"tcp.","`+field+`":{"policies":{"p":{"permissions":[`+permission+
+						`],"principals":[{"any":true}]}}}}`))
 			if got := f.(filter.ServerNameReader).ReadsServerName(); got != want {
 				t.Errorf("%s %s: %v", field, permission, got)
 			}
 		}
 	}
-	if !readsServerName(filtertest.ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"a","matcher":{}}`)) || !readsServerName(filtertest.ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"a","shadow_matcher":{}}`)) {
+	if !readsServerName(filtertest.ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"a","matcher":{}}`)) ||
+		!readsServerName(filtertest.ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"a","shadow_matcher":{}}`)) {
 		t.Error("a matcher tree may ask for it")
 	}
-	for _, policy := range []string{`{"condition":{}}`, `{"checked_condition":{}}`, `{"permissions":[{"matcher":{}}]}`} {
+	for _, policy := range []string{
+		`{"condition":{}}`, `{"checked_condition":{}}`, `{"permissions":[{"matcher":{}}]}`,
+	} {
 		if !readsServerName(filtertest.ParseJSON(t, &networkv3.RBAC{}, `{"rules":{"policies":{"p":`+policy+`}}}`)) {
 			t.Errorf("%s may ask for it", policy)
 		}

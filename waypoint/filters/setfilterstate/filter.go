@@ -67,9 +67,11 @@ func Network(o format.Options) filter.Compiler[filter.Network] {
 			return nil, err
 		}
 		// %REQUESTED_SERVER_NAME%, or the attribute of expressions
-		serverName := slices.ContainsFunc(slices.Concat(c.GetOnNewConnection(), c.GetOnDownstreamTlsHandshake()), func(v *commonv3.FilterStateValue) bool {
-			return strings.Contains(strings.ToUpper(v.GetFormatString().GetTextFormatSource().GetInlineString()), "REQUESTED_SERVER_NAME")
-		})
+		serverName := slices.ContainsFunc(slices.Concat(c.GetOnNewConnection(), c.GetOnDownstreamTlsHandshake()),
+			func(v *commonv3.FilterStateValue) bool {
+				return strings.Contains(strings.ToUpper(v.GetFormatString().GetTextFormatSource().GetInlineString()),
+					"REQUESTED_SERVER_NAME")
+			})
 		return &networkFilter{Named: name, entries: append(entries, handshake...), readsServerName: serverName}, nil
 	})
 }
@@ -83,7 +85,9 @@ var addressKeys = map[string]bool{
 
 // stringFactories make a string of the value. The hashable ones take part in Envoy's choice of an upstream connection; here a
 // tunnel never shares its inside with another.
-var stringFactories = map[string]bool{"envoy.string": true, "envoy.hashable_string": true, "istio.hashable_string": true}
+var stringFactories = map[string]bool{
+	"envoy.string": true, "envoy.hashable_string": true, "istio.hashable_string": true,
+}
 
 // boolFactory makes true or false of the value; what is neither is not set.
 const boolFactory = "envoy.bool"
@@ -100,7 +104,8 @@ type stateValue struct {
 
 // compile compiles a list of values; where is that of [setting.Each].
 func compileValues(errFormat string, list []*commonv3.FilterStateValue, o format.Options) ([]stateValue, error) {
-	return xdsvalue.CompileEach(errFormat, list, func(v *commonv3.FilterStateValue) (stateValue, error) { return compileValue(v, o) })
+	return xdsvalue.CompileEach(errFormat, list,
+		func(v *commonv3.FilterStateValue) (stateValue, error) { return compileValue(v, o) })
 }
 
 func compileValue(v *commonv3.FilterStateValue, o format.Options) (stateValue, error) {
@@ -246,7 +251,9 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	for i := range f.entries {
 		c.FillRecord(&r) // an entry may change what the next one reads
 		e := &f.entries[i]
-		switch text, o := e.eval(&r, func(b []byte) string { return internString(b, r.PeerPrincipal, r.LocalPrincipal) }); o {
+		switch text, o := e.eval(&r, func(b []byte) string {
+			return internString(b, r.PeerPrincipal, r.LocalPrincipal)
+		}); o {
 		case actionSet:
 			c.State.Set(e.key, text, e.sharing)
 		case actionRemove:

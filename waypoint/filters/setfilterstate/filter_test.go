@@ -31,7 +31,8 @@ func hboneConn() *filter.Conn {
 
 func compileHTTP(t *testing.T, config string) filter.HTTP {
 	t.Helper()
-	return MustCompile(t, setfilterstate.HTTP(format.Options{}), "connect_authority", ParseJSON(t, &httpv3.Config{}, config))
+	return MustCompile(t, setfilterstate.HTTP(format.Options{}), "connect_authority",
+		ParseJSON(t, &httpv3.Config{}, config))
 }
 
 func expectState(t *testing.T, s interface{ Get(string) (string, bool) }, want map[string]string) {
@@ -55,8 +56,9 @@ func TestConnectAuthority(t *testing.T) {
 		t.Fatal("not continued")
 	}
 	want := map[string]string{
-		filter.OriginalDstLocalKey: "10.96.0.10:80", filter.AuthorityKey: "10.96.0.10:80", filter.OriginalDstRemoteKey: "10.0.0.1:4321",
-		filter.PeerPrincipalKey: Principal, filter.LocalPrincipalKey: "spiffe://cluster.local/ns/shop/sa/waypoint",
+		filter.OriginalDstLocalKey: "10.96.0.10:80", filter.AuthorityKey: "10.96.0.10:80",
+		filter.OriginalDstRemoteKey: "10.0.0.1:4321",
+		filter.PeerPrincipalKey:     Principal, filter.LocalPrincipalKey: "spiffe://cluster.local/ns/shop/sa/waypoint",
 	}
 	expectState(t, &x.State, want)
 	if x.Record.PeerPrincipal != Principal {
@@ -70,14 +72,18 @@ func TestConnectAuthority(t *testing.T) {
 	x.State.CopyShared(nil, &tunnelState)
 	expectState(t, &tunnelState, want)
 	tunnelState.CopyShared(nil, &nextState)
-	expectState(t, &nextState, map[string]string{filter.OriginalDstLocalKey: "absent", filter.PeerPrincipalKey: "absent"})
+	expectState(t, &nextState, map[string]string{
+		filter.OriginalDstLocalKey: "absent", filter.PeerPrincipalKey: "absent",
+	})
 }
 
 func TestAuthorityIsParsedAsAddress(t *testing.T) {
 	f := compileHTTP(t, connectAuthority)
 	for authority, address := range map[string]string{
-		"shop.example:80": "absent", "10.0.0.1": "absent", "10.0.0.1:": "absent", "10.0.0.1:99999": "absent", "[fe80::1%eth0]:80": "absent",
-		"10.0.0.1:080": "absent", "10.0.0.1:0": "10.0.0.1:0", "[FD00:0::1]:80": "[fd00::1]:80", "[::ffff:10.0.0.1]:80": "[::ffff:10.0.0.1]:80",
+		"shop.example:80": "absent", "10.0.0.1": "absent", "10.0.0.1:": "absent", "10.0.0.1:99999": "absent",
+		"[fe80::1%eth0]:80": "absent",
+		"10.0.0.1:080":      "absent", "10.0.0.1:0": "10.0.0.1:0", "[FD00:0::1]:80": "[fd00::1]:80",
+		"[::ffff:10.0.0.1]:80": "[::ffff:10.0.0.1]:80",
 	} {
 		x := NewOnConn(hboneConn(), "CONNECT", "", ":authority: "+authority)
 		f.Request(x)
@@ -127,13 +133,16 @@ func TestBoolFactory(t *testing.T) {
 	for value, want := range map[string]string{"true": "true", "false": "false", "perhaps": "absent"} {
 		x := New("GET", "/", "a: "+value)
 		f.Request(x)
-		expectState(t, &x.State, map[string]string{"istio.peer_metadata.enable_tls_filter_exchange": "true", "asked": want})
+		expectState(t, &x.State, map[string]string{
+			"istio.peer_metadata.enable_tls_filter_exchange": "true", "asked": want,
+		})
 	}
 }
 
 func TestNetworkFilter(t *testing.T) {
 	build := func(config string) filter.Network {
-		return MustCompile(t, setfilterstate.Network(format.Options{}), "connect_authority", ParseJSON(t, &networkv3.Config{}, config))
+		return MustCompile(t, setfilterstate.Network(format.Options{}), "connect_authority",
+			ParseJSON(t, &networkv3.Config{}, config))
 	}
 	// direct-tcp shares the original destination anew.
 	f := build(`{"on_new_connection":[{"object_key":"envoy.filters.listener.original_dst.local_ip","shared_with_upstream":"ONCE",
@@ -171,12 +180,14 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string"}]}`:                                                              "Value: value is required",
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string","format_string":{"text_format_source":{"filename":"/etc/x"}}}]}`: "inline_string",
 	} {
-		_, err := setfilterstate.HTTP(format.Options{Report: func(string) {}}).New("n", ParseJSON(t, &httpv3.Config{}, config))
+		_, err := setfilterstate.HTTP(format.Options{Report: func(string) {}}).New("n",
+			ParseJSON(t, &httpv3.Config{}, config))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s\ngives error %v, want %q in it", config, err, want)
 		}
 	}
-	if _, err := setfilterstate.Network(format.Options{}).New("n", ParseJSON(t, &networkv3.Config{}, `{"on_downstream_data":[{"object_key":"k"}]}`)); err == nil {
+	if _, err := setfilterstate.Network(format.Options{}).New("n",
+		ParseJSON(t, &networkv3.Config{}, `{"on_downstream_data":[{"object_key":"k"}]}`)); err == nil {
 		t.Error("on_downstream_data compiled")
 	}
 }

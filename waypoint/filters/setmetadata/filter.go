@@ -25,11 +25,14 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	return filter.NewStatsCompiler(func(base string, name filter.Named, c *setv3.Config) (filter.HTTP, error) {
 		f := &httpFilter{Named: name, overwriteDenied: stats.EnvoyCounter(base + "set_metadata.overwrite_denied")}
 		if c.GetValue() != nil { //nolint:staticcheck // deprecated, and in use
-			f.entries = append(f.entries, &setv3.Metadata{MetadataNamespace: c.GetMetadataNamespace(), Value: c.GetValue(), AllowOverwrite: true}) //nolint:staticcheck // likewise
+			f.entries = append(f.entries, &setv3.Metadata{
+				MetadataNamespace: c.GetMetadataNamespace(), Value: c.GetValue(), AllowOverwrite: true,
+			}) //nolint:staticcheck // likewise
 		}
 		for i, m := range c.GetMetadata() {
 			if m.GetTypedValue() != nil {
-				f.NoteList = append(f.NoteList, fmt.Sprintf("metadata[%d].typed_value: typed metadata is not supported and is ignored", i))
+				f.NoteList = append(f.NoteList,
+					fmt.Sprintf("metadata[%d].typed_value: typed metadata is not supported and is ignored", i))
 				continue
 			}
 			f.entries = append(f.entries, m)
@@ -68,7 +71,9 @@ func mergeStructs(existing, update *structpb.Struct) *structpb.Struct {
 		case old.GetStructValue() != nil && v.GetStructValue() != nil:
 			v = structpb.NewStructValue(mergeStructs(old.GetStructValue(), v.GetStructValue()))
 		case old.GetListValue() != nil && v.GetListValue() != nil:
-			v = structpb.NewListValue(&structpb.ListValue{Values: slices.Concat(old.GetListValue().GetValues(), v.GetListValue().GetValues())})
+			v = structpb.NewListValue(&structpb.ListValue{
+				Values: slices.Concat(old.GetListValue().GetValues(), v.GetListValue().GetValues()),
+			})
 		}
 		out.Fields[name] = v
 	}

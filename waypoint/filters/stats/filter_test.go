@@ -64,7 +64,10 @@ func TestTCPSessionMetrics(t *testing.T) {
 	f := MustCompile(t, Network(m), "istio.stats", pluginConfig()).(*networkFilter)
 	start := time.Now()
 	at := func(id uint64, d time.Duration, received, sent uint64) *telemetry.Record { // a new Record each time
-		return &telemetry.Record{Start: start, ConnectionID: id, Duration: telemetry.Took(d), WireBytesReceived: received, WireBytesSent: sent}
+		return &telemetry.Record{
+			Start: start, ConnectionID: id, Duration: telemetry.Took(d), WireBytesReceived: received,
+			WireBytesSent: sent,
+		}
 	}
 	f.Report(at(1, 0, 0, 0), filter.SessionOpened)
 	f.Report(at(2, 0, 0, 0), filter.SessionOpened)
@@ -73,15 +76,18 @@ func TestTCPSessionMetrics(t *testing.T) {
 	expectSeries(t, m, "istio_tcp_received_bytes_total 0")
 	f.Report(at(1, 9990*time.Millisecond, 10, 20), filter.SessionOngoing)
 	f.Report(at(2, 10*time.Second, 100, 200), filter.SessionOngoing)
-	expectSeries(t, m, "istio_tcp_received_bytes_total 110", "istio_tcp_sent_bytes_total 220", "istio_tcp_connections_closed_total 0")
+	expectSeries(t, m, "istio_tcp_received_bytes_total 110", "istio_tcp_sent_bytes_total 220",
+		"istio_tcp_connections_closed_total 0")
 	f.Report(at(1, 11*time.Second, 11, 21), filter.SessionClosed)
 	f.Report(at(2, 11*time.Second, 100, 200), filter.SessionClosed)
-	expectSeries(t, m, "istio_tcp_received_bytes_total 111", "istio_tcp_sent_bytes_total 221", "istio_tcp_connections_closed_total 2")
+	expectSeries(t, m, "istio_tcp_received_bytes_total 111", "istio_tcp_sent_bytes_total 221",
+		"istio_tcp_connections_closed_total 2")
 	if len(f.sessions) != 0 {
 		t.Errorf("%d sessions are left", len(f.sessions))
 	}
 	f.Report(at(3, time.Second, 1, 1), filter.SessionClosed) // never heard of before
-	expectSeries(t, m, "istio_tcp_connections_opened_total 3", "istio_tcp_connections_closed_total 3", "istio_tcp_received_bytes_total 112")
+	expectSeries(t, m, "istio_tcp_connections_opened_total 3", "istio_tcp_connections_closed_total 3",
+		"istio_tcp_received_bytes_total 112")
 	if f.Connect(&filter.Conn{}) != nil || len(f.sessions) != 0 {
 		t.Error("denied, or remembered")
 	}

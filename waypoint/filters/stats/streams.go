@@ -47,7 +47,9 @@ type stream struct {
 
 var (
 	lastShard  atomic.Uint32
-	streamPool = sync.Pool{New: func() any { return &stream{shard: int(lastShard.Add(1) % uint32(len(streamTracker{}.shards)))} }}
+	streamPool = sync.Pool{
+		New: func() any { return &stream{shard: int(lastShard.Add(1) % uint32(len(streamTracker{}.shards)))} },
+	}
 )
 
 // begin adds a request that has messages to count.

@@ -51,20 +51,30 @@ func (f *hostFunction) validateArgs(in *instance, a []uint64) bool {
 // functions are those of the ABI, from version 0.1.0 to 0.2.1.
 func hostFunctions() map[string]hostFunction {
 	return map[string]hostFunction{
-		"proxy_log":                          {"ipl", logMessage},
-		"proxy_get_log_level":                {"o", getLogLevel},
-		"proxy_get_current_time_nanoseconds": {"o", func(in *instance, a []uint64) abiStatus { return in.writeUint64(a[0], uint64(time.Now().UnixNano())) }}, //nolint:gosec // after 1970
+		"proxy_log":           {"ipl", logMessage},
+		"proxy_get_log_level": {"o", getLogLevel},
+		"proxy_get_current_time_nanoseconds": {
+			"o", func(in *instance, a []uint64) abiStatus {
+				return in.writeUint64(a[0], uint64(time.Now().UnixNano()))
+			},
+		}, //nolint:gosec // after 1970
 		"proxy_set_tick_period_milliseconds": {"i", func(in *instance, a []uint64) abiStatus {
 			in.setTickPeriod(time.Duration(a[0]) * time.Millisecond)
 			return statusOK
 		}},
-		"proxy_get_configuration":        {"oo", func(in *instance, a []uint64) abiStatus { return copyToPlugin(in, in.config, a[0], a[1]) }},
-		"proxy_get_status":               {"ooo", getCallStatus},
-		"proxy_set_effective_context":    {"i", setEffectiveContext},
-		"proxy_done":                     {"", pluginDone},
-		"proxy_call_foreign_function":    {"pliioo", callForeignFunction},
-		"proxy_continue_request":         {"", func(in *instance, _ []uint64) abiStatus { return continueStream(in, []uint64{dirRequest}) }},
-		"proxy_continue_response":        {"", func(in *instance, _ []uint64) abiStatus { return continueStream(in, []uint64{dirResponse}) }},
+		"proxy_get_configuration": {
+			"oo", func(in *instance, a []uint64) abiStatus { return copyToPlugin(in, in.config, a[0], a[1]) },
+		},
+		"proxy_get_status":            {"ooo", getCallStatus},
+		"proxy_set_effective_context": {"i", setEffectiveContext},
+		"proxy_done":                  {"", pluginDone},
+		"proxy_call_foreign_function": {"pliioo", callForeignFunction},
+		"proxy_continue_request": {
+			"", func(in *instance, _ []uint64) abiStatus { return continueStream(in, []uint64{dirRequest}) },
+		},
+		"proxy_continue_response": {
+			"", func(in *instance, _ []uint64) abiStatus { return continueStream(in, []uint64{dirResponse}) },
+		},
 		"proxy_continue_stream":          {"i", continueStream},
 		"proxy_close_stream":             {"i", closeStream},
 		"proxy_clear_route_cache":        {"", clearRouteCache},
@@ -117,17 +127,18 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 			}}
 		}
 		results := len(f.ResultTypes())
-		b.NewFunctionBuilder().WithGoModuleFunction(api.GoModuleFunc(func(ctx context.Context, _ api.Module, stack []uint64) {
-			in, _ := ctx.Value(instanceKey{}).(*instance)
-			in.chargeWork(hostCallCost)
-			got := statusInvalidMemoryAccess
-			if in.memory != nil && k.validateArgs(in, stack) { // A start function runs before memory is set.
-				got = k.call(in, stack)
-			}
-			if results > 0 {
-				stack[0] = uint64(got)
-			}
-		}), f.ParamTypes(), f.ResultTypes()).Export(name)
+		b.NewFunctionBuilder().WithGoModuleFunction(
+			api.GoModuleFunc(func(ctx context.Context, _ api.Module, stack []uint64) {
+				in, _ := ctx.Value(instanceKey{}).(*instance)
+				in.chargeWork(hostCallCost)
+				got := statusInvalidMemoryAccess
+				if in.memory != nil && k.validateArgs(in, stack) { // A start function runs before memory is set.
+					got = k.call(in, stack)
+				}
+				if results > 0 {
+					stack[0] = uint64(got)
+				}
+			}), f.ParamTypes(), f.ResultTypes()).Export(name)
 	}
 	_, err := b.Instantiate(context.Background())
 	return err
@@ -183,7 +194,9 @@ func setEffectiveContext(in *instance, a []uint64) abiStatus {
 }
 
 // levels are those of the ABI: trace, debug, info, warn, error, critical.
-var logLevels = [...]slog.Level{slog.LevelDebug - 4, slog.LevelDebug, slog.LevelInfo, slog.LevelWarn, slog.LevelError, slog.LevelError + 4}
+var logLevels = [...]slog.Level{
+	slog.LevelDebug - 4, slog.LevelDebug, slog.LevelInfo, slog.LevelWarn, slog.LevelError, slog.LevelError + 4,
+}
 
 func logMessage(in *instance, a []uint64) abiStatus {
 	text, level := in.readBytes(a[1], a[2]), a[0]

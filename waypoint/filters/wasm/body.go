@@ -35,7 +35,10 @@ type pluginBody struct {
 var _ filter.BodySource = (*pluginBody)(nil)
 
 func newPluginBody(s *streamContext, direction int, from filter.BodySource) *pluginBody {
-	return &pluginBody{stream: s, direction: direction, source: from, limit: s.x.BodyLimit(), memory: s.x.Reserve(), closed: make(chan struct{})}
+	return &pluginBody{
+		stream: s, direction: direction, source: from, limit: s.x.BodyLimit(), memory: s.x.Reserve(),
+		closed: make(chan struct{}),
+	}
 }
 
 // Read implements [filter.Source].
@@ -178,9 +181,11 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	if last {
 		d.trailers = b.trailers // the plugin may add some
 	}
-	paused, err := s.invokeCallback(b.direction, messageCallbacks[b.direction].body, uint64(len(b.paused)), last && !hasTrailers)
+	paused, err := s.invokeCallback(b.direction, messageCallbacks[b.direction].body, uint64(len(b.paused)),
+		last && !hasTrailers)
 	if err == nil && hasTrailers && (!paused || s.f.plugin.module.hasCallback[messageCallbacks[b.direction].trailers]) {
-		paused, err = s.invokeCallback(b.direction, messageCallbacks[b.direction].trailers, uint64(b.trailers.Len()), false)
+		paused, err = s.invokeCallback(b.direction, messageCallbacks[b.direction].trailers,
+			uint64(b.trailers.Len()), false)
 	}
 	if err == nil && paused && last {
 		err = s.waitForResume(b.direction, func(woken <-chan struct{}) error {

@@ -88,7 +88,10 @@ func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error)
 	}
 	l := h.loadModule(displayName(name, c), source, inline, c.GetVmConfig())
 	tries, got := l.version.Load(), l.result.Load()
-	pending := &filter.Pending{Description: "the module of plugin " + displayName(name, c), IsDone: func() bool { return l.version.Load() != tries }}
+	pending := &filter.Pending{
+		Description: "the module of plugin " + displayName(name, c),
+		IsDone:      func() bool { return l.version.Load() != tries },
+	}
 	switch {
 	case got == nil:
 		pending.BlocksPush = true
@@ -160,7 +163,9 @@ func (h *host) compileExtension(name, extension string, plugin *wasmv3.PluginCon
 		if e.Name() == extension {
 			// The key omits the resource version, so that only a change of pluginConfig
 			// resets the filter's state.
-			key := startupKey{config: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00")}
+			key := startupKey{
+				config: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00"),
+			}
 			return h.startFilter(key, displayName(name, plugin), func(s *startup) (filter.HTTP, error) {
 				f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
 				if err == nil {
@@ -172,7 +177,8 @@ func (h *host) compileExtension(name, extension string, plugin *wasmv3.PluginCon
 		names = append(names, e.Name())
 	}
 	if h.RateLimits != nil && extension == callerlimit.Name {
-		f, err := fromprogram.New(name, extension, h.RateLimits.Extension(displayName(name, plugin)), []byte(config.GetValue()), h.Log)
+		f, err := fromprogram.New(name, extension, h.RateLimits.Extension(displayName(name, plugin)),
+			[]byte(config.GetValue()), h.Log)
 		if err != nil {
 			return nil, err
 		}
@@ -193,9 +199,12 @@ func Network() filter.Compiler[filter.Network] {
 				return nil, fmt.Errorf("expected a Wasm filter configuration, but got %T", config)
 			}
 			if !failsOpen(c.GetConfig()) {
-				return nil, fmt.Errorf("plugin %q: TCP Wasm plugins are not supported, and the failure policy is not FAIL_OPEN, so connections are rejected", displayName(name, c.GetConfig()))
+				return nil, fmt.Errorf("plugin %q: TCP Wasm plugins are not supported, and the failure policy is "+
+					"not FAIL_OPEN, so connections are rejected", displayName(name, c.GetConfig()))
 			}
-			return newSkippedPlugin(name, fmt.Sprintf("plugin %q: TCP Wasm plugins are not supported; the failure policy is FAIL_OPEN, so connections skip the plugin", displayName(name, c.GetConfig()))), nil
+			return newSkippedPlugin(name,
+				fmt.Sprintf("plugin %q: TCP Wasm plugins are not supported; the failure policy is FAIL_OPEN, so "+
+					"connections skip the plugin", displayName(name, c.GetConfig()))), nil
 		},
 	}
 }
@@ -208,7 +217,8 @@ func displayName(name string, plugin *wasmv3.PluginConfig) string {
 
 func failsOpen(plugin *wasmv3.PluginConfig) bool {
 	return plugin.GetFailurePolicy() == wasmv3.FailurePolicy_FAIL_OPEN ||
-		plugin.GetFailurePolicy() == wasmv3.FailurePolicy_UNSPECIFIED && plugin.GetFailOpen() //nolint:staticcheck // deprecated, and what older ones of istiod send
+		plugin.GetFailurePolicy() == wasmv3.FailurePolicy_UNSPECIFIED &&
+			plugin.GetFailOpen() //nolint:staticcheck // deprecated, and what older ones of istiod send
 }
 
 // absent is a plugin that all pass without.

@@ -24,8 +24,12 @@ func TestFailurePolicy(t *testing.T) {
 		{&wasmv3.PluginConfig{Name: "p", FailurePolicy: wasmv3.FailurePolicy_FAIL_CLOSED}, false},
 		{&wasmv3.PluginConfig{Name: "p", FailurePolicy: wasmv3.FailurePolicy_FAIL_RELOAD}, false},
 		{&wasmv3.PluginConfig{Name: "p", FailurePolicy: wasmv3.FailurePolicy_FAIL_OPEN}, true},
-		{&wasmv3.PluginConfig{Name: "p", FailOpen: true}, true},                                                   //nolint:staticcheck // deprecated, and still sent
-		{&wasmv3.PluginConfig{Name: "p", FailOpen: true, FailurePolicy: wasmv3.FailurePolicy_FAIL_CLOSED}, false}, //nolint:staticcheck // likewise
+		{
+			&wasmv3.PluginConfig{Name: "p", FailOpen: true}, true,
+		}, //nolint:staticcheck // deprecated, and still sent
+		{
+			&wasmv3.PluginConfig{Name: "p", FailOpen: true, FailurePolicy: wasmv3.FailurePolicy_FAIL_CLOSED}, false,
+		}, //nolint:staticcheck // likewise
 	} {
 		name := c.plugin.GetName()
 		if name == "" {

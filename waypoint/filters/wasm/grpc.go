@@ -59,10 +59,15 @@ func parseGRPCTarget(in *instance, a []uint64) (to *rpc.Service, method string, 
 	service := in.readBytes(a[0], a[1])
 	g := &corev3.GrpcService{}
 	if proto.Unmarshal(service, g) != nil || g.GetTargetSpecifier() == nil {
-		g = &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: string(service)}}}
+		g = &corev3.GrpcService{
+			TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+				EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: string(service)},
+			},
+		}
 	}
 	to, err := rpc.NewService(g)
-	if clusters := in.plugin.host.Clusters; err != nil || to.Direct != nil || clusters == nil || clusters.Get(to.Cluster) == nil {
+	if clusters := in.plugin.host.Clusters; err != nil || to.Direct != nil || clusters == nil ||
+		clusters.Get(to.Cluster) == nil {
 		return nil, "", statusParseFailure
 	}
 	metadata, ok := decodePairs(in.readBytes(a[6], a[7]))
@@ -73,7 +78,8 @@ func parseGRPCTarget(in *instance, a []uint64) (to *rpc.Service, method string, 
 	for _, m := range metadata {
 		lines = callout.AppendHeader(lines, m[0], m[1])
 	}
-	return to.WithMetadata(lines), "/" + string(in.readBytes(a[2], a[3])) + "/" + string(in.readBytes(a[4], a[5])), statusOK
+	return to.WithMetadata(lines),
+		"/" + string(in.readBytes(a[2], a[3])) + "/" + string(in.readBytes(a[4], a[5])), statusOK
 }
 
 // grpcCall is proxy_grpc_call, with one message and one answer.
@@ -86,16 +92,18 @@ func grpcCall(in *instance, a []uint64) abiStatus {
 	if err != nil {
 		return statusBadArgument
 	}
-	return in.startCall(&grpcCallState{}, callTimeout(a[10]), 2*proto.Size(req), a[11], func(ctx context.Context, token uint64) {
-		body, err := receiveOpaque(func(out proto.Message) error {
-			return service.Call(ctx, in.plugin.host.Clusters, method, req, out, nil)
+	return in.startCall(&grpcCallState{}, callTimeout(a[10]), 2*proto.Size(req), a[11],
+		func(ctx context.Context, token uint64) {
+			body, err := receiveOpaque(func(out proto.Message) error {
+				return service.Call(ctx, in.plugin.host.Clusters, method, req, out, nil)
+			})
+			if err != nil {
+				in.deliverGRPCClose(token, grpcEndResult(ctx, err))
+				return
+			}
+			in.deliverGRPCEvent(token, true, &callResult{head: &message.Head{Status: http.StatusOK}, body: body},
+				onGRPCReceive, uint64(len(body)))
 		})
-		if err != nil {
-			in.deliverGRPCClose(token, grpcEndResult(ctx, err))
-			return
-		}
-		in.deliverGRPCEvent(token, true, &callResult{head: &message.Head{Status: http.StatusOK}, body: body}, onGRPCReceive, uint64(len(body)))
-	})
 }
 
 // ended is how a call has ended that brings nothing more.
@@ -118,12 +126,18 @@ func grpcStream(in *instance, a []uint64) abiStatus {
 	if got != statusOK {
 		return got
 	}
-	d := &grpcCallState{sendQueue: make(chan grpcSendItem, maxUnsentMessages), memory: filter.NewReservation(in.plugin.host.Budget)}
-	return in.startCall(d, 0, 0, a[8], func(ctx context.Context, token uint64) { in.runGRPCStream(ctx, service, method, token, d) })
+	d := &grpcCallState{
+		sendQueue: make(chan grpcSendItem, maxUnsentMessages), memory: filter.NewReservation(in.plugin.host.Budget),
+	}
+	return in.startCall(d, 0, 0, a[8], func(ctx context.Context, token uint64) {
+		in.runGRPCStream(ctx, service, method, token, d)
+	})
 }
 
 // converse sends what the plugin says on a stream, until that ends.
-func (in *instance) runGRPCStream(ctx context.Context, service *rpc.Service, method string, token uint64, d *grpcCallState) {
+func (in *instance) runGRPCStream(
+	ctx context.Context, service *rpc.Service, method string, token uint64, d *grpcCallState,
+) {
 	defer d.memory.Close()
 	stream, err := service.Open(ctx, in.plugin.host.Clusters, method, nil, nil)
 	if err != nil {
@@ -167,8 +181,9 @@ func (in *instance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, token 
 		}
 	}
 	end := grpcEndResult(ctx, err)
-	end.trailers = cmp.Or(s.Trailer(), &header.Fields{})                                       // a stream that is refused or cut off has none
-	in.deliverGRPCEvent(token, false, end, onGRPCTrailingMetadata, uint64(end.trailers.Len())) //nolint:gosec // never negative
+	end.trailers = cmp.Or(s.Trailer(), &header.Fields{}) // a stream that is refused or cut off has none
+	in.deliverGRPCEvent(token, false, end, onGRPCTrailingMetadata,
+		uint64(end.trailers.Len())) //nolint:gosec // never negative
 	in.deliverGRPCClose(token, end)
 }
 
@@ -190,7 +205,8 @@ func (in *instance) deliverGRPCClose(token uint64, a *callResult) {
 // say queues a message or the end of the stream.
 func (d *grpcCallState) enqueueSend(in *instance, s grpcSendItem) abiStatus {
 	// Only the plugin adds to the queue, so it cannot fill up after this check.
-	if len(d.sendQueue) == cap(d.sendQueue) || d.unsentBytes.Load()+s.length > maxUnsentBytes || !d.memory.Grow(int(s.length)) {
+	if len(d.sendQueue) == cap(d.sendQueue) || d.unsentBytes.Load()+s.length > maxUnsentBytes ||
+		!d.memory.Grow(int(s.length)) {
 		return in.failOnLimit("unsent gRPC messages")
 	}
 	d.unsentBytes.Add(s.length)

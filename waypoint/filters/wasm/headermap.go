@@ -105,7 +105,9 @@ func setHeaderPairs(in *instance, a []uint64) abiStatus {
 		return statusInternalFailure
 	}
 	length, had := m.Fields.First(header.ContentLength)
-	m.Fields.DelFunc(func(f *header.Field) bool { return !callout.IsFramingHeader(f.Name) || f.Name == "content-length" })
+	m.Fields.DelFunc(func(f *header.Field) bool {
+		return !callout.IsFramingHeader(f.Name) || f.Name == "content-length"
+	})
 	for _, p := range list {
 		if name := strings.ToLower(p[0]); name != "content-length" {
 			m.Set(name, p[1], true)

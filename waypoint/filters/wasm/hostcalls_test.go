@@ -37,15 +37,20 @@ func minimalPlugin(t *testing.T, data string, code []byte) *httpFilter {
 	t.Helper()
 	sized := func(s string) string { return string(binary.AppendUvarint(nil, uint64(len(s)))) + s }
 	module := "\x00asm\x01\x00\x00\x00" +
-		"\x01" + sized("\x04"+"\x60\x05\x7f\x7f\x7f\x7f\x7f\x01\x7f"+"\x60\x02\x7f\x7f\x01\x7f"+"\x60\x01\x7f\x01\x7f"+"\x60\x03\x7f\x7f\x7f\x01\x7f") +
-		"\x02" + sized("\x02"+sized("env")+sized("proxy_add_header_map_value")+"\x00\x00"+sized("wasi_snapshot_preview1")+sized("random_get")+"\x00\x01") +
+		"\x01" + sized("\x04"+"\x60\x05\x7f\x7f\x7f\x7f\x7f\x01\x7f"+"\x60\x02\x7f\x7f\x01\x7f"+"\x60\x01\x7f\x01\x7f"+
+		"\x60\x03\x7f\x7f\x7f\x01\x7f") +
+		"\x02" + sized("\x02"+sized("env")+sized("proxy_add_header_map_value")+"\x00\x00"+
+		sized("wasi_snapshot_preview1")+sized("random_get")+"\x00\x01") +
 		"\x03" + sized("\x02\x02\x03") +
 		"\x05" + sized("\x01\x00\x01") +
-		"\x07" + sized("\x04"+sized("memory")+"\x02\x00"+sized("malloc")+"\x00\x02"+sized("proxy_abi_version_0_2_1")+"\x00\x02"+sized("proxy_on_request_headers")+"\x00\x03") +
+		"\x07" + sized("\x04"+sized("memory")+"\x02\x00"+sized("malloc")+"\x00\x02"+sized("proxy_abi_version_0_2_1")+
+		"\x00\x02"+sized("proxy_on_request_headers")+"\x00\x03") +
 		"\x0a" + sized("\x02"+sized("\x00\x41\x00\x0b")+sized("\x00"+string(code)+"\x41\x00\x0b")) +
 		"\x0b" + sized("\x01\x00\x41\x00\x0b"+sized(data))
 	c := filePluginConfig(t, "", "")
-	c.GetConfig().GetVmConfig().GetCode().GetLocal().Specifier = &corev3.DataSource_InlineBytes{InlineBytes: []byte(module)}
+	c.GetConfig().GetVmConfig().GetCode().GetLocal().Specifier = &corev3.DataSource_InlineBytes{
+		InlineBytes: []byte(module),
+	}
 	f, err := compilePlugin(t, HTTP(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats()}), "wasm", c)
 	if err != nil {
 		t.Fatal(err)
@@ -110,7 +115,9 @@ func TestOutOfBoundsArgumentsAreRejected(t *testing.T) {
 	defer in.unlock()
 	const size, upper = 1 << 16, 7 << 32
 	f := hostFunctions()["proxy_log"]
-	for span, want := range map[[2]uint64]bool{{0, size}: true, {size, 0}: true, {upper, upper + 1}: true, {1, size}: false, {1<<32 - 1, 2}: false} {
+	for span, want := range map[[2]uint64]bool{
+		{0, size}: true, {size, 0}: true, {upper, upper + 1}: true, {1, size}: false, {1<<32 - 1, 2}: false,
+	} {
 		if got := f.validateArgs(in, []uint64{0, span[0], span[1]}); got != want {
 			t.Errorf("%d bytes at %d: %t", span[1], span[0], got)
 		}

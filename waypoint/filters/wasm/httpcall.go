@@ -120,19 +120,22 @@ func httpCall(in *instance, a []uint64) abiStatus {
 		maxBody = max(maxBody, s.x.BodyLimit())
 	}
 	body := bytes.Clone(in.readBytes(a[4], a[5]))
-	return in.startCall(nil, callTimeout(a[8]), len(body)+int(a[3]), a[9], func(ctx context.Context, token uint64) { //nolint:gosec // It has 32 bits.
-		memory := filter.NewReservation(in.plugin.host.Budget)
-		defer memory.Close()
-		head, text, err := rpc.DoLimited(ctx, clusters, cluster, q, body, rpc.BodyLimit{Bytes: maxBody, Reserve: memory.Grow})
-		if (errors.Is(err, rpc.ErrResponseTooLarge) || errors.Is(err, rpc.ErrNoMemory)) && in.lockIfHealthy() {
-			s.failOnLimit("the response to an HTTP call")
-			in.unlock()
-		}
-		if err != nil && ctx.Err() != nil { // Envoy's client answers itself when time is over
-			head, text = &message.Head{Status: http.StatusGatewayTimeout}, []byte("upstream request timeout")
-		} else if err != nil {
-			head, text = &message.Head{Status: http.StatusServiceUnavailable}, []byte(err.Error())
-		}
-		in.invokeRoot(nil, &callResult{head: head, body: text}, onHTTPCallResponse, rootContextID, token, countHeaders(head), uint64(len(text)), 0)
-	})
+	return in.startCall(nil, callTimeout(a[8]), len(body)+int(a[3]), a[9],
+		func(ctx context.Context, token uint64) { //nolint:gosec // It has 32 bits.
+			memory := filter.NewReservation(in.plugin.host.Budget)
+			defer memory.Close()
+			head, text, err := rpc.DoLimited(ctx, clusters, cluster, q, body,
+				rpc.BodyLimit{Bytes: maxBody, Reserve: memory.Grow})
+			if (errors.Is(err, rpc.ErrResponseTooLarge) || errors.Is(err, rpc.ErrNoMemory)) && in.lockIfHealthy() {
+				s.failOnLimit("the response to an HTTP call")
+				in.unlock()
+			}
+			if err != nil && ctx.Err() != nil { // Envoy's client answers itself when time is over
+				head, text = &message.Head{Status: http.StatusGatewayTimeout}, []byte("upstream request timeout")
+			} else if err != nil {
+				head, text = &message.Head{Status: http.StatusServiceUnavailable}, []byte(err.Error())
+			}
+			in.invokeRoot(nil, &callResult{head: head, body: text}, onHTTPCallResponse, rootContextID, token,
+				countHeaders(head), uint64(len(text)), 0)
+		})
 }

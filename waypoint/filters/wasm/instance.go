@@ -52,8 +52,10 @@ var callbackNames = [numCallbacks]string{
 	"proxy_on_context_create", "proxy_on_vm_start", "proxy_on_configure",
 	"proxy_on_request_headers", "proxy_on_request_body", "proxy_on_request_trailers",
 	"proxy_on_response_headers", "proxy_on_response_body", "proxy_on_response_trailers",
-	"proxy_on_done", "proxy_on_log", "proxy_on_delete", "proxy_on_tick", "proxy_on_queue_ready", "proxy_on_http_call_response",
-	"proxy_on_grpc_receive_initial_metadata", "proxy_on_grpc_receive", "proxy_on_grpc_receive_trailing_metadata", "proxy_on_grpc_close",
+	"proxy_on_done", "proxy_on_log", "proxy_on_delete", "proxy_on_tick", "proxy_on_queue_ready",
+	"proxy_on_http_call_response",
+	"proxy_on_grpc_receive_initial_metadata", "proxy_on_grpc_receive", "proxy_on_grpc_receive_trailing_metadata",
+	"proxy_on_grpc_close",
 }
 
 // rootID is the context of the plugin itself, beside those of its requests.
@@ -119,7 +121,10 @@ func (in *instance) Value(key any) any {
 
 // newInstance starts a copy of the plugin's module, and configures it.
 func newInstance(p *plugin) (*instance, error) {
-	in := &instance{Context: context.Background(), plugin: p, mu: newHeldLock(), lastContextID: rootContextID, streams: map[uint32]*streamContext{}, grpcCalls: map[uint64]*grpcCallState{}}
+	in := &instance{
+		Context: context.Background(), plugin: p, mu: newHeldLock(), lastContextID: rootContextID,
+		streams: map[uint32]*streamContext{}, grpcCalls: map[uint64]*grpcCallState{},
+	}
 	err := in.load()
 	if err != nil {
 		in.terminate()
@@ -134,7 +139,8 @@ func (in *instance) load() error {
 		return err
 	}
 	in.starting, in.workLeft = true, startupHostWork
-	mod, err := in.plugin.module.runtime.InstantiateModule(experimental.WithMemoryAllocator(in, in.linear), in.plugin.module.code, in.plugin.moduleConfig().WithRandSource(randomSource{in}))
+	mod, err := in.plugin.module.runtime.InstantiateModule(experimental.WithMemoryAllocator(in, in.linear),
+		in.plugin.module.code, in.plugin.moduleConfig().WithRandSource(randomSource{in}))
 	if err != nil {
 		return in.describeError(err)
 	}

@@ -235,7 +235,8 @@ func TestPropertiesAndMetricsAreBounded(t *testing.T) {
 	for set < maxPropertyBytes && setProperty(in, []uint64{16, long, 16, long}) == statusOK {
 		set++
 	}
-	for defined < maxMetricNameBytes && in.writeUint32(16, uint32(defined)) == statusOK && defineMetric(in, []uint64{0, 16, long, 8}) == statusOK { //nolint:gosec // few
+	for defined < maxMetricNameBytes && in.writeUint32(16, uint32(defined)) == statusOK &&
+		defineMetric(in, []uint64{0, 16, long, 8}) == statusOK { //nolint:gosec // few
 		defined++
 	}
 	if set > maxPropertyBytes/2000 || defined > maxMetricNameBytes/1000 {

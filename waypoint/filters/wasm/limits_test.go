@@ -36,10 +36,14 @@ func TestStartupWithinMemoryLimit(t *testing.T) {
 		{module: "main", limitMiB: 64, wantStatus: 403},
 		{module: "long-startup", limitMiB: 64},
 		{module: "large-memory", limitMiB: 1024},
-		{module: "large-memory", limitMiB: 128, wantErr: "needs about 132 MiB, but only 63 MiB of the 128 MiB memory limit"},
+		{
+			module: "large-memory", limitMiB: 128,
+			wantErr: "needs about 132 MiB, but only 63 MiB of the 128 MiB memory limit",
+		},
 		{module: "tail-call", limitMiB: 64, wantErr: "tail calls are not supported"},
 	} {
-		f, err := compilePlugin(t, HTTP(Options{MemoryLimit: mebibytes(c.limitMiB)}), "wasm", filePluginConfig(t, "wat/"+c.module+".wasm", ""))
+		f, err := compilePlugin(t, HTTP(Options{MemoryLimit: mebibytes(c.limitMiB)}), "wasm",
+			filePluginConfig(t, "wat/"+c.module+".wasm", ""))
 		if (err != nil) != (c.wantErr != "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%s: got error %v, want %q", c.module, err, c.wantErr)
 		} else if err == nil && replyStatus(f, filtertest.New("GET", "/")) != c.wantStatus {

@@ -96,7 +96,8 @@ func compileModule(bytes []byte) (_ *module, err error) {
 	case "":
 		return fail(errors.New("not a Proxy-Wasm module: it does not export proxy_abi_version"))
 	default:
-		return fail(fmt.Errorf("unsupported Proxy-Wasm ABI version %s: versions 0.1.0 to 0.2.1 are supported", strings.ReplaceAll(version, "_", ".")))
+		return fail(fmt.Errorf("unsupported Proxy-Wasm ABI version %s: versions 0.1.0 to 0.2.1 are supported",
+			strings.ReplaceAll(version, "_", ".")))
 	}
 	for _, name := range []string{"wasi_snapshot_preview1", "wasi_unstable"} {
 		b := m.runtime.NewHostModuleBuilder(name)
@@ -146,7 +147,10 @@ func (h *host) moduleSource(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, 
 		return s, nil, errors.New("vm_config.code: is required")
 	}
 	env := c.GetEnvironmentVariables().GetKeyValues()
-	s = fetch.Source{URL: remote.GetHttpUri().GetUri(), SHA256: remote.GetSha256(), Timeout: remote.GetHttpUri().GetTimeout().AsDuration()}
+	s = fetch.Source{
+		URL: remote.GetHttpUri().GetUri(), SHA256: remote.GetSha256(),
+		Timeout: remote.GetHttpUri().GetTimeout().AsDuration(),
+	}
 	if s.SHA256 == "nil" { // istiod's word for none
 		s.SHA256 = ""
 	}
@@ -226,9 +230,11 @@ func (h *host) fetchWithRetry(name string, s fetch.Source, inline []byte, to wea
 			return
 		}
 		if got.err != nil {
-			h.Log.Error("failed to fetch the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "err", got.err, "again_in", pause)
+			h.Log.Error("failed to fetch the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "err",
+				got.err, "again_in", pause)
 		} else {
-			h.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "bytes", len(bytes), "took", time.Since(began).Round(time.Millisecond))
+			h.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "bytes",
+				len(bytes), "took", time.Since(began).Round(time.Millisecond))
 		}
 		if old := l.result.Swap(got); old == nil || got.err == nil || old.err.Error() != got.err.Error() {
 			l.version.Add(1)

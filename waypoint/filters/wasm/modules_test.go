@@ -25,9 +25,11 @@ import (
 func remotePluginConfig(t *testing.T, url, config string) *httpv3.Wasm {
 	t.Helper()
 	c := filePluginConfig(t, "", config)
-	c.Config.GetVmConfig().Code = &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{
-		HttpUri: &corev3.HttpUri{Uri: url}, Sha256: "nil",
-	}}}
+	c.Config.GetVmConfig().Code = &corev3.AsyncDataSource{
+		Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{
+			HttpUri: &corev3.HttpUri{Uri: url}, Sha256: "nil",
+		}},
+	}
 	return c
 }
 
@@ -72,12 +74,15 @@ func TestReconfigureWithoutRegistry(t *testing.T) {
 	for range 3 { // what nobody holds is gone then
 		runtime.GC()
 	}
-	if next, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "two")); err != nil || greetingHeader(next) != "two" || greetingHeader(first) != "one" {
+	if next, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "two")); err != nil ||
+		greetingHeader(next) != "two" || greetingHeader(first) != "one" {
 		t.Errorf("another configuration: %v", err)
 	}
 	with := func(secret string) *httpv3.Wasm {
 		p := remotePluginConfig(t, server.URL+"/private", "")
-		p.Config.GetVmConfig().EnvironmentVariables = &wasmv3.EnvironmentVariables{KeyValues: map[string]string{pullSecretEnv: secrets.store(secret)}}
+		p.Config.GetVmConfig().EnvironmentVariables = &wasmv3.EnvironmentVariables{
+			KeyValues: map[string]string{pullSecretEnv: secrets.store(secret)},
+		}
 		return p
 	}
 	_, err = compilePlugin(t, c, "private", with("old"))
@@ -120,7 +125,8 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	if err != nil || greetingHeader(first) != "one" {
 		t.Fatal(err)
 	}
-	if again, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/first", "two")); err != nil || greetingHeader(again) != "two" {
+	if again, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/first", "two")); err != nil ||
+		greetingHeader(again) != "two" {
 		t.Errorf("another configuration of the same module: %v", err)
 	}
 	next, err := c.New("ext", remotePluginConfig(t, server.URL+"/slow", "three"))
@@ -134,7 +140,8 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	}
 	close(open)
 	eventually(t, "the new version", waits.IsDone)
-	if next, err = compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/slow", "three")); err != nil || greetingHeader(next) != "three" {
+	if next, err = compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/slow", "three")); err != nil ||
+		greetingHeader(next) != "three" {
 		t.Error(err)
 	}
 
@@ -150,7 +157,8 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	}
 	available.Store(true)
 	eventually(t, "the module is there in the end", fetchErr.pending.IsDone)
-	if f, err := compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", "late")); err != nil || greetingHeader(f) != "late" {
+	if f, err := compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", "late")); err != nil ||
+		greetingHeader(f) != "late" {
 		t.Error(err)
 	}
 	if !strings.Contains(log.String(), "plugin=p url="+server.URL+"/later") || changes.Load() == 0 {
@@ -173,11 +181,13 @@ func TestPullPolicy(t *testing.T) {
 		{"oci://" + host + "/a:latest", "IfNotPresent", false},
 	} {
 		load := func(version string) *moduleLoad {
-			return h.loadModule("p", fetch.Source{URL: c.url}, nil, &wasmv3.VmConfig{EnvironmentVariables: &wasmv3.EnvironmentVariables{
-				KeyValues: map[string]string{
-					agentEnvPrefix + "WASM_IMAGE_PULL_POLICY": c.policy, agentEnvPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
-				},
-			}})
+			return h.loadModule("p", fetch.Source{URL: c.url}, nil,
+				&wasmv3.VmConfig{EnvironmentVariables: &wasmv3.EnvironmentVariables{
+					KeyValues: map[string]string{
+						agentEnvPrefix + "WASM_IMAGE_PULL_POLICY":       c.policy,
+						agentEnvPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
+					},
+				}})
 		}
 		if got := load("1") != load("2"); got != c.wantPull {
 			t.Errorf("%s with policy %q: pulled again = %t, want %t", c.url, c.policy, got, c.wantPull)
@@ -190,7 +200,8 @@ func TestLogOmitsCredentials(t *testing.T) {
 	defer server.Close()
 	host, log := server.Listener.Addr().String(), &logBuffer{}
 	c := HTTP(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
-	_, _ = compilePlugin(t, c, "wasm", remotePluginConfig(t, "http://user:made-up@"+host+"/a.wasm?signature=made-up", ""))
+	_, _ = compilePlugin(t, c, "wasm",
+		remotePluginConfig(t, "http://user:made-up@"+host+"/a.wasm?signature=made-up", ""))
 	if got := log.String(); strings.Contains(got, "made-up") || !strings.Contains(got, "url=http://"+host+"/a.wasm ") {
 		t.Errorf("the log has credentials or lacks the URL: %s", got)
 	}

@@ -45,7 +45,10 @@ type plugin struct {
 
 // newPlugin starts the first instance, which shows whether the plugin takes its configuration.
 func newPlugin(h *host, m *module, name string, c *wasmv3.PluginConfig) (*plugin, error) {
-	p := &plugin{host: h, module: m, name: name, rootID: c.GetRootId(), vmID: c.GetVmConfig().GetVmId(), closed: make(chan struct{}), log: h.Log.With("plugin", name)}
+	p := &plugin{
+		host: h, module: m, name: name, rootID: c.GetRootId(), vmID: c.GetVmConfig().GetVmId(),
+		closed: make(chan struct{}), log: h.Log.With("plugin", name),
+	}
 	p.allowStopIteration = c.GetAllowOnHeadersStopIteration().GetValue()
 	var err error
 	if p.config, err = configBytes(c.GetConfiguration()); err != nil {

@@ -35,9 +35,16 @@ func filePluginConfig(t testing.TB, name, config string) *httpv3.Wasm {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &httpv3.Wasm{Config: &wasmv3.PluginConfig{Name: "p", Configuration: packed, Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
-		Code: &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Local{Local: &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: "testdata/" + name}}}},
-	}}}}
+	return &httpv3.Wasm{
+		Config: &wasmv3.PluginConfig{Name: "p", Configuration: packed,
+			Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
+				Code: &corev3.AsyncDataSource{
+					Specifier: &corev3.AsyncDataSource_Local{
+						Local: &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: "testdata/" + name}},
+					},
+				},
+			}}},
+	}
 }
 
 // text collects a log.
@@ -54,7 +61,9 @@ func (w *logBuffer) Write(p []byte) (int, error) {
 func (w *logBuffer) String() string { w.mu.Lock(); defer w.mu.Unlock(); return w.b.String() }
 
 // compiled waits until a plugin is there, or is known not to come.
-func compilePlugin(t testing.TB, c filter.Compiler[filter.HTTP], name string, config proto.Message) (filter.HTTP, error) {
+func compilePlugin(
+	t testing.TB, c filter.Compiler[filter.HTTP], name string, config proto.Message,
+) (filter.HTTP, error) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; {
 		f, err := c.New(name, config)
@@ -83,7 +92,10 @@ func startPlugin(t testing.TB, config string) (*httpFilter, *logBuffer) {
 func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64) (*httpFilter, *logBuffer) {
 	t.Helper()
 	log := &logBuffer{}
-	f, err := compilePlugin(t, HTTP(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, nil)), MemoryLimit: memoryLimit}), "wasm", filePluginConfig(t, "plugin.wasm", config))
+	f, err := compilePlugin(t, HTTP(Options{
+		CEL: cel.NewEnv(nil), Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, nil)),
+		MemoryLimit: memoryLimit,
+	}), "wasm", filePluginConfig(t, "plugin.wasm", config))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,9 +106,12 @@ func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64)
 func TestRequestHeaderActions(t *testing.T) {
 	f, log := startPlugin(t, "hello")
 	for do, want := range map[string]string{
-		"greet": "x-greeting: hello", "add": "x-a: 1|x-a: added", "replace": "x-a: replaced", "remove": "", "pairs": "x-number: one", "missing": "x-a: 1|x-there: false",
-		"property:request.method": "x-property: GET", "property:request.headers.x-a": "x-property: 1", "property:source.port": "x-property: 4321",
-		"property:plugin_name": "x-property: p", "property:no.such": "x-property: none", "count": "x-count: 0", "share:v": "x-shared: v Err(CasMismatch)",
+		"greet": "x-greeting: hello", "add": "x-a: 1|x-a: added", "replace": "x-a: replaced", "remove": "",
+		"pairs": "x-number: one", "missing": "x-a: 1|x-there: false",
+		"property:request.method": "x-property: GET", "property:request.headers.x-a": "x-property: 1",
+		"property:source.port": "x-property: 4321",
+		"property:plugin_name": "x-property: p", "property:no.such": "x-property: none", "count": "x-count: 0",
+		"share:v":                "x-shared: v Err(CasMismatch)",
 		"set:gold property:mine": "x-property: gold", "log:hello": "x-a: 1", "unknown": "x-a: 1",
 	} {
 		x := filtertest.New("GET", "/cart", "x-do: "+do, "x-a: 1")
@@ -127,7 +142,8 @@ func TestRequestHeaderActions(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Error("the request goes on")
 	}
-	if r := x.TakeReply(); r.Status != 403 || r.Body != "no\n" || strings.Join(r.Headers, " ") != "x-by plugin x-by twice" {
+	if r := x.TakeReply(); r.Status != 403 || r.Body != "no\n" ||
+		strings.Join(r.Headers, " ") != "x-by plugin x-by twice" {
 		t.Errorf("%+v", r)
 	}
 }
@@ -145,7 +161,9 @@ func readBodyOrError(t *testing.T, s filter.BodySource) string {
 // Plugins hold bodies back, change them, and answer while one is on its way.
 func TestPluginModifiesBodies(t *testing.T) {
 	f, _ := startPlugin(t, "")
-	for do, want := range map[string]string{"request-body": "HELLO", "": "hello", "body-denied": "wasm_local_response"} {
+	for do, want := range map[string]string{
+		"request-body": "HELLO", "": "hello", "body-denied": "wasm_local_response",
+	} {
 		x := filtertest.New("POST", "/", "x-do: "+do)
 		filtertest.CallbacksOf(x).Body = []byte("hello")
 		if f.Request(x) != filter.Continue {
@@ -162,7 +180,8 @@ func TestPluginModifiesBodies(t *testing.T) {
 		x.Response.Fields.Set(header.ContentLength, "5")
 		filtertest.CallbacksOf(x).Body = []byte("hello")
 		f.Response(x)
-		if got := readBodyOrError(t, filtertest.CallbacksOf(x).BodySource); got != want || x.Response.Fields.Has(header.ContentLength) {
+		if got := readBodyOrError(t, filtertest.CallbacksOf(x).BodySource); got != want ||
+			x.Response.Fields.Has(header.ContentLength) {
 			t.Errorf("%q: %q, want %q", do, got, want)
 		}
 	}
@@ -180,7 +199,8 @@ func TestResponseProperties(t *testing.T) {
 	for _, s.ownsExchange = range []bool{true, false} {
 		s.instance.currentStream = s
 		code, _ := s.instance.property([]string{"response", "code"})
-		if a, _ := s.instance.property([]string{"request", "headers", "x-a"}); string(a) != "1" || len(code) != 8 || binary.LittleEndian.Uint64(code) != 404 {
+		if a, _ := s.instance.property([]string{"request", "headers", "x-a"}); string(a) != "1" || len(code) != 8 ||
+			binary.LittleEndian.Uint64(code) != 404 {
 			t.Errorf("at its head %v: x-a %q, code %v", s.ownsExchange, a, code)
 		}
 	}
@@ -210,7 +230,9 @@ func TestPluginAddsTrailer(t *testing.T) {
 func TestPluginFailureIsIsolated(t *testing.T) {
 	// Growing to the default limit takes most of a minute under the race detector.
 	f, log := startPluginWithLimit(t, "", mebibytes(256))
-	for do, want := range map[string]string{"panic": "unreachable", "loop": "exceeded its execution limit", "grow": "exceeded its memory limit"} {
+	for do, want := range map[string]string{
+		"panic": "unreachable", "loop": "exceeded its execution limit", "grow": "exceeded its memory limit",
+	} {
 		other := filtertest.New("GET", "/", "x-do: response")
 		f.Request(other)
 		x := filtertest.New("GET", "/", "x-do: "+do)

@@ -64,7 +64,8 @@ func (in *instance) property(path []string) ([]byte, bool) {
 	switch path[0] {
 	case "connection_id":
 		return in.plugin.host.CEL.Raw(r, "connection", "id")
-	case "cluster_name", "cluster_metadata", "route_name", "route_metadata", "upstream_host_metadata", "listener_metadata": // as attributes they are under xds
+	case "cluster_name", "cluster_metadata", "route_name", "route_metadata", "upstream_host_metadata",
+		"listener_metadata": // as attributes they are under xds
 		path = append([]string{"xds"}, path...)
 		fallthrough
 	case "xds":

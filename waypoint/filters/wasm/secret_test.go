@@ -40,14 +40,20 @@ func TestRedactRemovesPullSecret(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			b, err := proto.MarshalOptions{Deterministic: true}.Marshal(&corev3.TypedExtensionConfig{Name: "ext", TypedConfig: typed})
+			b, err := proto.MarshalOptions{Deterministic: true}.Marshal(&corev3.TypedExtensionConfig{
+				Name: "ext", TypedConfig: typed,
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
 			return b
 		}
-		got := secrets.Redact(extension(map[string]string{"ISTIO_META_WASM_IMAGE_PULL_SECRET": "open sesame", "LEVEL": "info"}))
-		want := extension(map[string]string{"ISTIO_META_WASM_IMAGE_PULL_SECRET": secrets.store("open sesame"), "LEVEL": "info"})
+		got := secrets.Redact(extension(map[string]string{
+			"ISTIO_META_WASM_IMAGE_PULL_SECRET": "open sesame", "LEVEL": "info",
+		}))
+		want := extension(map[string]string{
+			"ISTIO_META_WASM_IMAGE_PULL_SECRET": secrets.store("open sesame"), "LEVEL": "info",
+		})
 		a, b := &corev3.TypedExtensionConfig{}, &corev3.TypedExtensionConfig{}
 		if proto.Unmarshal(got, a) != nil || proto.Unmarshal(want, b) != nil || !equalExtensions(t, a, b) {
 			t.Errorf("%s: %v, want %v", name, a, b)

@@ -52,7 +52,8 @@ func (s *sharedStore) notifyConsumer(q *sharedQueue, token uint64) {
 func (s *sharedStore) reserve(pool *memoryPool, more int) bool {
 	if more <= 0 {
 		pool.release(int64(-more))
-	} else if int64(s.size+more) > min(maxSharedBytes, pool.limit()/8) || pool.reserve("shared data", int64(more), 0) != nil {
+	} else if int64(s.size+more) > min(maxSharedBytes, pool.limit()/8) ||
+		pool.reserve("shared data", int64(more), 0) != nil {
 		return false
 	}
 	s.size += more
@@ -77,7 +78,8 @@ func getSharedData(in *instance, a []uint64) abiStatus {
 func setSharedData(in *instance, a []uint64) abiStatus {
 	name := in.readBytes(a[0], a[1])
 	value := in.readBytes(a[2], a[3])
-	all, key, cas := &in.plugin.host.sharedData, [2]string{in.plugin.vmID, string(name)}, uint32(a[4]) //nolint:gosec // it has 32 bits
+	all, key, cas := &in.plugin.host.sharedData, [2]string{in.plugin.vmID, string(name)},
+		uint32(a[4]) //nolint:gosec // it has 32 bits
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	old, exists := all.values[key]
@@ -100,7 +102,9 @@ func setSharedData(in *instance, a []uint64) abiStatus {
 
 // token is that of a queue by its name; 0: there is none.
 func (s *sharedStore) queueToken(vm, name string) uint32 {
-	return uint32(1 + slices.IndexFunc(s.queues, func(q *sharedQueue) bool { return q.vmID == vm && q.name == name })) //nolint:gosec // few
+	return uint32(1 + slices.IndexFunc(s.queues, func(q *sharedQueue) bool {
+		return q.vmID == vm && q.name == name
+	})) //nolint:gosec // few
 }
 
 func registerQueue(in *instance, a []uint64) abiStatus {

@@ -37,7 +37,9 @@ type startupKey struct {
 
 // start returns the filter that create makes for key, or a *waitError if it is
 // not available. The filter must hold on to the startup that create is given.
-func (h *host) startFilter(key startupKey, name string, create func(*startup) (filter.HTTP, error)) (filter.HTTP, error) {
+func (h *host) startFilter(
+	key startupKey, name string, create func(*startup) (filter.HTTP, error),
+) (filter.HTTP, error) {
 	var launch bool
 	s, _ := h.startups.GetOrCreate(key, func() (*startup, error) {
 		launch = true
@@ -60,7 +62,9 @@ func (h *host) startFilter(key startupKey, name string, create func(*startup) (f
 		s.awaited.Store(true)
 	}
 	got := s.result.Load()
-	pending := &filter.Pending{Description: "the module of plugin " + name, IsDone: func() bool { return s.result.Load() != got }}
+	pending := &filter.Pending{
+		Description: "the module of plugin " + name, IsDone: func() bool { return s.result.Load() != got },
+	}
 	switch {
 	case got == nil:
 		pending.BlocksPush = true

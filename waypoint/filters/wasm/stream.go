@@ -115,7 +115,9 @@ func countHeaders(h *message.Head) (n uint64) {
 }
 
 // show tells the plugin of a part of one side, which has that size. paused: it holds that back, and has sent no answer.
-func (s *streamContext) invokeCallback(direction int, e pluginCallback, size uint64, last bool) (paused bool, err error) {
+func (s *streamContext) invokeCallback(
+	direction int, e pluginCallback, size uint64, last bool,
+) (paused bool, err error) {
 	end := uint64(0)
 	if last {
 		end = 1
@@ -132,7 +134,8 @@ func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 	paused, err := s.invokeCallback(direction, messageCallbacks[direction].head, countHeaders(h), !s.x.HasBody())
 	switch {
 	case !paused:
-	case d.lastStatus == statusStopIteration && s.f.plugin.allowStopIteration && s.x.HasBody() && s.x.Request.Upgrade == "":
+	case d.lastStatus == statusStopIteration && s.f.plugin.allowStopIteration && s.x.HasBody() &&
+		s.x.Request.Upgrade == "":
 		err = s.readWhilePaused(direction)
 	default:
 		err = s.waitForResume(direction, func(woken <-chan struct{}) error { return callout.WaitFor(s.x, woken) })
@@ -176,7 +179,8 @@ func (s *streamContext) readWhilePaused(direction int) error {
 	} else if b.holdsHeaders && direction == dirResponse {
 		// The plugin has not approved the headers, so they must not be sent.
 		s.reply = &filter.Reply{
-			Status: http.StatusBadGateway, Details: "wasm_response_aborted", Cause: failures.CutOff, Reason: b.err.Error(),
+			Status: http.StatusBadGateway, Details: "wasm_response_aborted", Cause: failures.CutOff,
+			Reason: b.err.Error(),
 		}
 	} else if b.holdsHeaders {
 		return callout.ErrAborted
@@ -241,7 +245,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // sendOn leaves the instance when the plugin is through with a head, or has failed at it. The body follows through the plugin, if that wants to see it.
 func (s *streamContext) finishHeaders(direction int, err error) filter.Action {
 	reply, has, e := s.takeReply(), &s.f.plugin.module.hasCallback, messageCallbacks[direction]
-	if err == nil && reply == nil && s.x.HasBody() && (has[e.body] || has[e.trailers] || s.messages[direction].pluginBody != nil) {
+	if err == nil && reply == nil && s.x.HasBody() &&
+		(has[e.body] || has[e.trailers] || s.messages[direction].pluginBody != nil) {
 		s.snapshotRecord()
 		s.x.SetBodySource(s.takeBody(direction))
 	}
@@ -357,7 +362,8 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 		return nil
 	}
 	return &filter.Reply{
-		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", GRPCStatus: telemetry.GRPC(14), Cause: failures.FilterFailed,
+		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", GRPCStatus: telemetry.GRPC(14),
+		Cause:  failures.FilterFailed,
 		Reason: "Wasm plugin " + f.plugin.name + " failed: " + err.Error(),
 	}
 }
@@ -365,7 +371,8 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 // answered is the reply that a plugin sends in the place of the endpoint.
 func newLocalReply(p *plugin, status int, details, body string, headers []string, grpc uint32) *filter.Reply {
 	r := &filter.Reply{
-		Status: status, Body: body, Details: strings.Join(strings.Fields(details), "_"), Headers: headers, Cause: failures.ConfiguredAnswer, Reason: "Wasm plugin " + p.name + " sent the response",
+		Status: status, Body: body, Details: strings.Join(strings.Fields(details), "_"), Headers: headers,
+		Cause: failures.ConfiguredAnswer, Reason: "Wasm plugin " + p.name + " sent the response",
 	}
 	if r.Details == "" {
 		r.Details = "wasm_local_response"

@@ -58,7 +58,8 @@ func sendLocalResponse(in *instance, a []uint64) abiStatus {
 	for _, h := range added {
 		headers = callout.AppendHeader(headers, h[0], h[1])
 	}
-	s.reply = newLocalReply(in.plugin, int(status), string(details), string(body), headers, uint32(a[7])) //nolint:gosec // they have 32 bits
+	s.reply = newLocalReply(in.plugin, int(status), string(details), string(body), headers,
+		uint32(a[7])) //nolint:gosec // they have 32 bits
 	s.wakeUp()
 	return statusOK
 }

@@ -43,7 +43,8 @@ func main() {
 	var o options
 	flag.StringVar(&o.rows, "rows", "", "rows to measure, separated by commas; empty: those of -set")
 	flag.StringVar(&o.set, "set", bench.SetUsual, "rows to measure: short, usual or full")
-	flag.StringVar(&o.subjects, "subjects", "envoy,waypoint", "what to measure, in this order: envoy, waypoint, nethttp; ratios are to the first")
+	flag.StringVar(&o.subjects, "subjects", "envoy,waypoint",
+		"what to measure, in this order: envoy, waypoint, nethttp; ratios are to the first")
 	flag.Float64Var(&o.seconds, "seconds", 5, "length of a measurement, in seconds")
 	flag.Float64Var(&o.warmupSeconds, "warm", 1, "load before a measurement, in seconds")
 	flag.IntVar(&o.rounds, "rounds", 3, "rounds; medians are taken over them")
@@ -51,10 +52,13 @@ func main() {
 	flag.StringVar(&o.loadCPUs, "load-cpus", "0", "processors of load and backend; empty: all")
 	flag.StringVar(&o.waypointBinary, "waypoint", "", "waypoint binary to measure; empty: build it from this checkout")
 	flag.StringVar(&o.jsonFile, "json", "", "file for the raw data; empty: .cache/bench/<time>.json in the project")
-	flag.StringVar(&o.profileDir, "profiles", "", "directory for CPU and heap profiles of the waypoint; empty: none, as for figures to keep")
+	flag.StringVar(&o.profileDir, "profiles", "",
+		"directory for CPU and heap profiles of the waypoint; empty: none, as for figures to keep")
 	flag.StringVar(&o.reportFile, "report", "", "file for the report in Markdown; empty: none")
-	flag.StringVar(&o.earlierRuns, "from", "", "raw data of earlier runs on this machine, separated by commas, whose rounds count too")
-	flag.BoolVar(&o.check, "check", false, "exit with 1 if a target of the rows is missed; rows of such a target are measured in more rounds first")
+	flag.StringVar(&o.earlierRuns, "from", "",
+		"raw data of earlier runs on this machine, separated by commas, whose rounds count too")
+	flag.BoolVar(&o.check, "check", false,
+		"exit with 1 if a target of the rows is missed; rows of such a target are measured in more rounds first")
 	flag.BoolVar(&o.slack, "slack", false, "with -check: figures may be worse than their targets by a third")
 	flag.BoolVar(&o.list, "list", false, "list the rows and end")
 	flag.BoolVar(&o.debug, "debug", false, "log what the connections of load and backend have to say")
@@ -118,7 +122,9 @@ func run(ctx context.Context, o options) error {
 		return err
 	}
 	measured := measureRounds(ctx, lab, rows, subjects, o.rounds, report)
-	if i := slices.IndexFunc(subjects, func(s proxyproc.Subject) bool { return s.Name == bench.SubjectWaypoint }); i >= 0 && measured == nil && len(report.Growth) > 0 && o.set != bench.SetShort {
+	if i := slices.IndexFunc(subjects, func(s proxyproc.Subject) bool {
+		return s.Name == bench.SubjectWaypoint
+	}); i >= 0 && measured == nil && len(report.Growth) > 0 && o.set != bench.SetShort {
 		var left bench.Growth
 		left, measured = lab.MeasureRetainedMemory(ctx, subjects[i])
 		report.Growth = append(report.Growth, left)
@@ -227,7 +233,10 @@ func makeSubjects(ctx context.Context, o options, root, tmp string) ([]proxyproc
 
 // measure takes the samples. Subjects take turns within a round, and rows do, so that what changes on the machine meets all of them.
 // Rows that are compared with each other follow one another.
-func measureRounds(ctx context.Context, lab *bench.Lab, rows []bench.Row, subjects []proxyproc.Subject, rounds int, report *bench.Report) error {
+func measureRounds(
+	ctx context.Context, lab *bench.Lab, rows []bench.Row, subjects []proxyproc.Subject, rounds int,
+	report *bench.Report,
+) error {
 	if own := report.Machine.LoadCPUs; len(own) > 0 {
 		if err := proxyproc.PinToCPUs(own); err != nil {
 			return err
@@ -261,10 +270,13 @@ func measureOne(ctx context.Context, lab *bench.Lab, row bench.Row, s proxyproc.
 	}
 	sample.Round = round
 	report.Samples = append(report.Samples, sample)
-	fmt.Fprintf(os.Stderr, "%s %s, round %d: %.2f µs/request, %.0f requests/s, p99 %.3f ms, %.1f MB\n", row.Name, s.Name, round,
+	fmt.Fprintf(os.Stderr, "%s %s, round %d: %.2f µs/request, %.0f requests/s, p99 %.3f ms, %.1f MB\n",
+		row.Name, s.Name, round,
 		sample.CPUMicrosPerReq, sample.RequestsPerSec, sample.P99Micros/1000, float64(sample.Memory.Resident)/1e6)
 	if sample.ReadySeconds > 0 {
-		fmt.Fprintf(os.Stderr, "   ready in %.3f s (CPU %.2f s), an endpoint %.2f ms, a service %.1f ms, %.1f MB anonymous\n", sample.ReadySeconds, sample.ReadyCPUSeconds,
+		fmt.Fprintf(os.Stderr,
+			"   ready in %.3f s (CPU %.2f s), an endpoint %.2f ms, a service %.1f ms, %.1f MB anonymous\n",
+			sample.ReadySeconds, sample.ReadyCPUSeconds,
 			sample.EndpointChangeMillis, sample.ServiceAddMillis, float64(sample.Memory.Anonymous)/1e6)
 	}
 	return nil

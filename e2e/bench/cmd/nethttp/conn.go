@@ -18,7 +18,10 @@ func (l *tunnelListener) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.WriteHeader(http.StatusOK)
-	c := &downstreamConn{w: w, flush: w.(http.Flusher).Flush, chunks: make(chan []byte), deadlineCh: make(chan struct{}), closed: make(chan struct{})}
+	c := &downstreamConn{
+		w: w, flush: w.(http.Flusher).Flush, chunks: make(chan []byte), deadlineCh: make(chan struct{}),
+		closed: make(chan struct{}),
+	}
 	c.flush()
 	if uris := r.TLS.PeerCertificates[0].URIs; len(uris) == 1 {
 		c.principal = uris[0].String()

@@ -63,7 +63,8 @@ func run(o options) error {
 			return
 		}
 		s := &http.Server{
-			Handler: enforcePolicy(o, newReverseProxy(o, dial)), ConnContext: withPrincipal, ReadHeaderTimeout: 0, Protocols: protocols(o, true),
+			Handler: enforcePolicy(o, newReverseProxy(o, dial)), ConnContext: withPrincipal, ReadHeaderTimeout: 0,
+			Protocols: protocols(o, true),
 		}
 		log.Fatal(s.Serve(inner))
 	}()
@@ -100,7 +101,9 @@ func loadTLS(dir string) (*tls.Config, error) {
 		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: pool,
 		InsecureSkipVerify: true, //nolint:gosec // of the host name; the chain is checked below
 		VerifyConnection: func(s tls.ConnectionState) error {
-			_, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: pool, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
+			_, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{
+				Roots: pool, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+			})
 			return err
 		},
 	}, nil
@@ -117,7 +120,8 @@ func newTunnelDialer(pod string, config *tls.Config) (dialFunc, error) {
 	hbone := &http2.Transport{TLSClientConfig: config}
 	return func() (net.Conn, error) {
 		r, w := io.Pipe()
-		req, err := http.NewRequest(http.MethodConnect, "https://"+net.JoinHostPort(ip, "15008"), r) //nolint:noctx // a connection outlives the request that made it
+		req, err := http.NewRequest(http.MethodConnect, "https://"+net.JoinHostPort(ip, "15008"),
+			r) //nolint:noctx // a connection outlives the request that made it
 		if err != nil {
 			return nil, err
 		}

@@ -107,7 +107,8 @@ func renderTable(tests []string, ours, envoy map[string]string) string {
 func checkNoWorseThanEnvoy(tests []string, ours, envoy map[string]string) error {
 	var names []string
 	for _, test := range tests {
-		if integration.ExclusionReason(test) == "" && envoy[test] == integration.OutcomePass && ours[test] != integration.OutcomePass {
+		if integration.ExclusionReason(test) == "" && envoy[test] == integration.OutcomePass &&
+			ours[test] != integration.OutcomePass {
 			names = append(names, test)
 		}
 	}

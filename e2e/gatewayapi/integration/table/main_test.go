@@ -9,14 +9,21 @@ import (
 
 func TestRenderTable(t *testing.T) {
 	tests := []string{"TestGatewayConformance", "TestL7JWT", "TestK8sNetPol", "TestNew", "TestTCPRoute"}
-	ours := map[string]string{"TestL7JWT": integration.OutcomePass, "TestK8sNetPol": integration.OutcomeSkip, "TestTCPRoute": integration.OutcomeFail}
-	envoy := map[string]string{"TestL7JWT": integration.OutcomePass, "TestK8sNetPol": integration.OutcomeSkip, "TestTCPRoute": integration.OutcomeFail}
+	ours := map[string]string{
+		"TestL7JWT": integration.OutcomePass, "TestK8sNetPol": integration.OutcomeSkip,
+		"TestTCPRoute": integration.OutcomeFail,
+	}
+	envoy := map[string]string{
+		"TestL7JWT": integration.OutcomePass, "TestK8sNetPol": integration.OutcomeSkip,
+		"TestTCPRoute": integration.OutcomeFail,
+	}
 	page, err := replaceTable("before\n"+beginMarker+"old\n"+endMarker+"after\n", renderTable(tests, ours, envoy))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"before\n", "\nafter\n", "\n| TestL7JWT | passes | passes |\n| TestNew | not run | not run |\n| TestTCPRoute | fails | fails |\n",
+		"before\n", "\nafter\n",
+		"\n| TestL7JWT | passes | passes |\n| TestNew | not run | not run |\n| TestTCPRoute | fails | fails |\n",
 		" | TestGatewayConformance |\n", " | TestK8sNetPol |\n",
 	} {
 		if !strings.Contains(page, want) {

@@ -28,7 +28,9 @@ const (
 // Libraries returns the library under the type of its configuration, for [compressor.Options].
 func Libraries() map[string]compressor.Library {
 	return map[string]compressor.Library{
-		"envoy.extensions.compression.brotli.compressor.v3.Brotli": {Encoding: "br", StatName: "brotli", Compile: compile, Open: openDecoder},
+		"envoy.extensions.compression.brotli.compressor.v3.Brotli": {
+			Encoding: "br", StatName: "brotli", Compile: compile, Open: openDecoder,
+		},
 	}
 }
 
@@ -37,7 +39,10 @@ func compile(config proto.Message) (compressor.Settings, error) {
 	if !ok {
 		return compressor.Settings{}, errors.New("not a Brotli configuration")
 	}
-	o := brotli.WriterOptions{Quality: int(xdsvalue.Or(c.GetQuality(), defaultQuality)), LGWin: int(xdsvalue.Or(c.GetWindowBits(), defaultWindowBits))}
+	o := brotli.WriterOptions{
+		Quality: int(xdsvalue.Or(c.GetQuality(), defaultQuality)),
+		LGWin:   int(xdsvalue.Or(c.GetWindowBits(), defaultWindowBits)),
+	}
 	return compressor.Settings{
 		New:    func(w io.Writer) compressor.Writer { return brotli.NewWriterOptions(w, o) },
 		Memory: 4<<20 + 4<<o.LGWin, // more than was measured for any quality

@@ -72,7 +72,9 @@ const (
 )
 
 func (c *compiler) compile(node *functionNode) *funcProto {
-	p := &funcProto{chunkName: c.chunkName, line: node.line, params: len(node.params), variadic: node.variadic, names: []string{""}}
+	p := &funcProto{
+		chunkName: c.chunkName, line: node.line, params: len(node.params), variadic: node.variadic, names: []string{""},
+	}
 	c.node, c.out = node, p
 	c.constants, c.upvalues, c.names = map[Value]int32{}, map[*variable]int32{}, map[string]int32{"": 0}
 	c.openBlock(false)

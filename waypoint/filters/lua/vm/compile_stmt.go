@@ -148,7 +148,8 @@ func (c *compiler) store(to assignTarget, value int32, line int) {
 	first := c.freeRegister
 	switch v := to.variable; {
 	case to.kind == exprIndex:
-		c.emit(opSet, c.toRegister(to.table, line), c.loadOperand(to.key, line), value, line, describeExpr(to.left, c.node))
+		c.emit(opSet, c.toRegister(to.table, line), c.loadOperand(to.key, line), value, line,
+			describeExpr(to.left, c.node))
 	case to.kind == exprGlobal:
 		c.emit(opSetGlobal, 0, c.stringConstant(to.text), value, line)
 	case v.owner != c.node:

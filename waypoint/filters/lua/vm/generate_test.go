@@ -43,10 +43,12 @@ var templates = map[byte][]string{
 	'j': {"1", "0", "-1", "-3", "-20"}, // The result beyond the end of a string depends on the 5.2 option.
 	'p': {
 		`"a"`, `""`, `"."`, `"%a+"`, `"%d*"`, `"(%w+)=(%w+)"`, `"^%s*(.-)%s*$"`, `"[^/]+"`, `"()"`, `"%b()"`, `"(.)%1"`,
-		`"%f[%w]%w+"`, `"[%a-]"`, `"l?o"`, `"%%(%x%x)"`, `"^."`, `".$"`, `"[a-f%d]-0"`, `"%z"`, `"(a*(.)%w(%s*))"`, `"b*"`,
+		`"%f[%w]%w+"`, `"[%a-]"`, `"l?o"`, `"%%(%x%x)"`, `"^."`, `".$"`, `"[a-f%d]-0"`, `"%z"`,
+		`"(a*(.)%w(%s*))"`, `"b*"`,
 	},
 	'f': {
-		`"%d"`, `"%5d"`, `"%-5d|"`, `"%+.3d"`, `"%05d"`, `"%f"`, `"%.0f"`, `"%.1f"`, `"%8.2f"`, `"%e"`, `"%.2E"`, `"%g"`,
+		`"%d"`, `"%5d"`, `"%-5d|"`, `"%+.3d"`, `"%05d"`, `"%f"`, `"%.0f"`, `"%.1f"`, `"%8.2f"`, `"%e"`,
+		`"%.2E"`, `"%g"`,
 		`"%.3g"`, `"%#g"`, `"% 012.4g"`, `"%s"`, `"%10.4s"`, `"%q"`,
 	},
 	'b': {"true", "false", "nil", "@B"},
@@ -58,8 +60,10 @@ var templates = map[byte][]string{
 	'N': {
 		"$N + $N", "$N - $N", "$N * $N", "($N) / ($N)", "($N) % ($N)", "($N + $N) * $n", "- ($N)", "-2 ^ 2", "($i) ^ 2",
 		"2 ^ 3 ^ 2", "#@S", "#($S)", "#@L", "(tonumber($S) or 0)", "(tonumber($S, 16) and 1 or 0)", "($i + $i)",
-		"math.floor($N)", "math.ceil($N)", "math.abs($N)", "math.max($i, $i, $i)", "math.min($i, $i)", "math.fmod($N, 3)",
-		"(math.modf($N))", "math.sqrt($N)", "bit.band($N, $N)", "bit.bxor($N, $N, $i)", "bit.bor($N, $i)", "bit.bnot($N)",
+		"math.floor($N)", "math.ceil($N)", "math.abs($N)", "math.max($i, $i, $i)", "math.min($i, $i)",
+		"math.fmod($N, 3)",
+		"(math.modf($N))", "math.sqrt($N)", "bit.band($N, $N)", "bit.bxor($N, $N, $i)",
+		"bit.bor($N, $i)", "bit.bnot($N)",
 		"bit.lshift($N, $i)", "bit.arshift($N, $i)", "bit.rol($N, $i)", "select('#', $M)", "($B and $N or $N)",
 		"(@L[$i] or 0)", "(($S):byte($i) or 0)", "(($S):find($p) or 0)", "(@O + $N).v", "($N * @O).v", "(-@O).v",
 		"@O.missing", "@O($N)", "@O:add($N)", "(out($N))", "bump()", "(@N + bump())", "(counter - bump())",
@@ -75,26 +79,38 @@ var templates = map[byte][]string{
 	},
 	'c': {"($S):sub(1, 8)", "'/'", "'%'", "($N)", "12"}, // short, so that strings grow only linearly
 	'B': {
-		"($N < $N)", "($N <= $N)", "($N > $N)", "($N >= $N)", "(($A) == ($A))", "(($A) ~= ($A))", "($N == $N)", "($S < $S)",
-		"($S >= $S)", "($S == $S)", "not ($A)", "($B and $B)", "($B or $B)", "($B and $B or $B)", "not ($B or $B and $B)",
+		"($N < $N)", "($N <= $N)", "($N > $N)", "($N >= $N)", "(($A) == ($A))", "(($A) ~= ($A))",
+		"($N == $N)", "($S < $S)",
+		"($S >= $S)", "($S == $S)", "not ($A)", "($B and $B)", "($B or $B)", "($B and $B or $B)",
+		"not ($B or $B and $B)",
 		"(@O < @O)", "(@O <= @O)", "(@O > @O)", "(@O == @O)", "(@O ~= @O)", "rawequal($A, $A)", "(pcall(@F, $M))",
 	},
-	'L': {"{$N, $N, $N}", "{$N; $N,}", "{unpack(@L, 1, math.min(#@L, 0))}", "{($c .. ''):byte(1, -1)}", "{$i + 0, pair($N)}"},
-	'R': {"{x = $A, y = $A}", "{[ $S ] = $A, z = $R}", "{$A, $A, n = $N}", "{[-1] = $A, [1.5] = $A, $M}", "{[true] = $L}"},
+	'L': {
+		"{$N, $N, $N}", "{$N; $N,}", "{unpack(@L, 1, math.min(#@L, 0))}", "{($c .. ''):byte(1, -1)}",
+		"{$i + 0, pair($N)}",
+	},
+	'R': {
+		"{x = $A, y = $A}", "{[ $S ] = $A, z = $R}", "{$A, $A, n = $N}", "{[-1] = $A, [1.5] = $A, $M}", "{[true] = $L}",
+	},
 	'O': {"object($N)", "(@O + $N)"},
 	'A': {
-		"$N", "$S", "$B", "$L", "$R", "(($A) and ($A))", "(($A) or ($A))", "(($A) and ($A) or ($A))", "@R.x", "@R[ $S ]",
+		"$N", "$S", "$B", "$L", "$R", "(($A) and ($A))", "(($A) or ($A))", "(($A) and ($A) or ($A))",
+		"@R.x", "@R[ $S ]",
 		"@L[$i]", "(@F($M))", "rawget(@R, 'y')", "(select($i + 9, $M))",
 	},
 	'M': { // a list of values
-		"$A", "$A, $A", "$A, $M", "@F($M)", "@F($M), $A", "$V", "$A, $V", "($V)", "pair($N)", "unpack(@L)", "select(-1, $a, $M)",
+		"$A", "$A, $A", "$A, $M", "@F($M)", "@F($M), $A", "$V", "$A, $V", "($V)", "pair($N)", "unpack(@L)",
+		"select(-1, $a, $M)",
 		"($S):find($p, $j)", "($S):match($p, $j)", "($S):find($s, $j, true)", "($S):byte($i, $i)", "pcall(@F, $M)",
 		"math.modf($N)", "math.frexp($N)", "table.remove(@L)", "table.remove(@L, 1)", "tonumber($A)",
 	},
 	'E': { // an expression that may fail
-		"@A + @A", "@A .. 'x'", "'x' .. @A .. @S", "#@N", "-@A", "@N < @A", "@A >= @S", "@N.x", "@R.x.y.z", "@N()", "@R.w()",
-		"@S:missing()", "undefined()", "undefined.x", "@S + 1", "error($A)", "error($S, 2)", "error()", "assert($B, $N)", "assert($B, 'why')",
-		"assert($B)", "@S:rep()", "@S:find('[a')", "@S:gsub('.', '%2')", "math.floor(@A)", "ipairs()", "table.concat({{}})",
+		"@A + @A", "@A .. 'x'", "'x' .. @A .. @S", "#@N", "-@A", "@N < @A", "@A >= @S", "@N.x", "@R.x.y.z",
+		"@N()", "@R.w()",
+		"@S:missing()", "undefined()", "undefined.x", "@S + 1", "error($A)", "error($S, 2)", "error()",
+		"assert($B, $N)", "assert($B, 'why')",
+		"assert($B)", "@S:rep()", "@S:find('[a')", "@S:gsub('.', '%2')", "math.floor(@A)", "ipairs()",
+		"table.concat({{}})",
 		"setmetatable(1, {})", "('%y'):format(1)",
 	},
 }
@@ -103,14 +119,17 @@ var templates = map[byte][]string{
 var simpleStatements = []string{
 	"out($M)", "out($M)", "out($A)", "@N = $N", "@N = $N", "@S = $S", "@S = $S", "@B = $B", "@A = $A", "@A = $A",
 	"@L = $L", "@R = $R", "@O = $O", "@N, @S = $N, $S", "@A, @A = $M", "@A, @A, @A = $M", "@N, @N = @N, @N, out($A)",
-	"@R.x = $A", "@R[ $S ] = $A", "@R[$i] = $A", "@R.x, @R.y = @R.y, $A", "table.insert(@L, $N)", "table.insert(@L, 1, $N)",
+	"@R.x = $A", "@R[ $S ] = $A", "@R[$i] = $A", "@R.x, @R.y = @R.y, $A", "table.insert(@L, $N)",
+	"table.insert(@L, 1, $N)",
 	"do local l = @L; l[#l] = nil end", "do local l, v = @L, $N; l[#l + 1] = v end", "@O.extra = $N", "@F($M)",
 	"do local r, i = @R, 1; i, r[i], r = i + 1, $A, {}; out(i, r) end", "counter = counter + bump()",
 	"do local l = {$i + 0, 4, $i + 0, 1, 9, $i + 0}; table.sort(l); out(l) end",
-	"do local l = {5, $i + 0, 8, 3, 6, $i + 0, 11, 2}; table.sort(l, function(a, b) return a % 3 > b % 3 end); out(l) end",
+	"do local l = {5, $i + 0, 8, 3, 6, $i + 0, 11, 2}; table.sort(l, function(a, b) return a % 3 > b % 3 " +
+		"end); out(l) end",
 	"do local n = 0; for _ in pairs(@R) do n = n + 1 end; out(n) end", "out(table.move({1, 2, 3, 4}, 1, 3, $i))",
 	"do local r = @R; for k in pairs(r) do r[k] = nil end; out(next(r)) end",
-	"out(pcall(function(...) local v = $E; return type(v) end))", "out(pcall(function(...) local v = $E; return type(v) end))",
+	"out(pcall(function(...) local v = $E; return type(v) end))",
+	"out(pcall(function(...) local v = $E; return type(v) end))",
 	"out(xpcall(function(...) local v = $E; return ... end, function(e) return {e} end, 1, 2))",
 	"out(pcall(function() @R[@B] = 1 end))", "if coroutine.isyieldable() then out(coroutine.yield($M)) end",
 	"out(loadstring('local a = ...; return a, ' .. $i)($A))", "do local a, b, c = $M; out(a, b, c) end",
@@ -230,7 +249,8 @@ func (g *programGenerator) writeFunction(depth int, before, after string) {
 	first, number, text := g.newVariable('A'), g.newVariable('N'), g.newVariable('S')
 	rest := map[bool]string{true: ", ..."}[g.variadic]
 	g.writeLine(fmt.Sprintf("%s(%s, %s, %s%s) tick()", before, first.name, number.name, text.name, rest))
-	g.writeLine(fmt.Sprintf("%[1]s = tonumber(%[1]s) or 2; if type(%[2]s) ~= 'string' then %[2]s = 'arg' end", number.name, text.name))
+	g.writeLine(fmt.Sprintf("%[1]s = tonumber(%[1]s) or 2; if type(%[2]s) ~= 'string' then %[2]s = 'arg' end",
+		number.name, text.name))
 	result := pick(g, []string{"", "return", "return $M", "return $M", "return $A"})
 	g.writeBlock(depth, []scopedVariable{first, number, text}, result)
 	g.inLoop, g.variadic = inLoop, variadic
@@ -255,10 +275,13 @@ func (g *programGenerator) writeStatement(depth int) {
 		g.writeBlock(depth, nil, "end")
 	case 2:
 		i := g.newVariable('N')
-		g.writeLoop(depth, "for "+i.name+" = "+pick(g, []string{"1, 3", "$i, 3, 2", "3, $i, -2", "0, 1, 0.5"})+" do", "end", i)
+		g.writeLoop(depth,
+			"for "+i.name+" = "+pick(g, []string{"1, 3", "$i, 3, 2", "3, $i, -2", "0, 1, 0.5"})+" do", "end", i)
 	case 3:
 		i, v := g.newVariable('N'), g.newVariable('A')
-		iterator := pick(g, []string{"ipairs({$A, $A})", "ipairs($L)", "function(_, i) if i < 2 then return i + 1, i end end, nil, 0"})
+		iterator := pick(g, []string{
+			"ipairs({$A, $A})", "ipairs($L)", "function(_, i) if i < 2 then return i + 1, i end end, nil, 0",
+		})
 		g.writeLoop(depth, fmt.Sprintf("for %s, %s in %s do", i.name, v.name, iterator), "end", i, v)
 	case 4:
 		word := g.newVariable('A')
@@ -268,7 +291,8 @@ func (g *programGenerator) writeStatement(depth int) {
 		g.writeLoop(depth, fmt.Sprintf("while %[1]s < 3 and ($B or $B) do %[1]s = %[1]s + 1", label), "end")
 	case 6:
 		g.writeLine("local " + label + " = 0")
-		g.writeLoop(depth, fmt.Sprintf("repeat %[1]s = %[1]s + 1; local done = %[1]s > 2;", label), "until (function() return done end)() or $B")
+		g.writeLoop(depth, fmt.Sprintf("repeat %[1]s = %[1]s + 1; local done = %[1]s > 2;", label),
+			"until (function() return done end)() or $B")
 	case 7:
 		g.writeLine("for _ = 1, 2 do if $B then goto " + label + " end")
 		g.writeBlock(depth, nil, "::"+label+":: end")

@@ -8,7 +8,8 @@ import (
 
 func (s *State) openBase() {
 	s.register(s.globals, Library{
-		"assert": baseAssert, "error": baseError, "pcall": pcall, "xpcall": xpcall, "select": selectArgs, "unpack": unpack,
+		"assert": baseAssert, "error": baseError, "pcall": pcall, "xpcall": xpcall, "select": selectArgs,
+		"unpack":   unpack,
 		"tonumber": baseToNumber, "getmetatable": getMetatable, "setmetatable": setMetatable,
 		"load": baseLoad, "loadstring": baseLoad, "getfenv": getEnv, "setfenv": setEnv,
 		"collectgarbage": collectGarbage, "newproxy": newProxy, "print": printValues,

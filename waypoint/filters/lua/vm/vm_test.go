@@ -88,31 +88,60 @@ func TestGeneratedProgramsMostlyRunToTheEnd(t *testing.T) {
 func TestLanguageEdgeCases(t *testing.T) {
 	for _, c := range []struct{ name, source, want string }{
 		{"deep recursion", `local function f(n) return n == 0 and 0 or 1 + f(n - 1) end return f(19000)`, "19000"},
-		{"tail calls", `local function f(n) if n == 0 then return "done" end return f(n - 1) end return f(1e5)`, "done"},
+		{
+			"tail calls",
+			`local function f(n) if n == 0 then return "done" end return f(n - 1) end return f(1e5)`, "done",
+		},
 		{"stack overflow", `local function f() return 1 + f() end return pcall(f)`, "false test:1: stack overflow"},
 		{"handler after overflow", `local function f() return 1 + f() end return xpcall(f, string.len)`, "false 22"},
 		{"failing handler", `return xpcall(error, error)`, "false error in error handling"},
-		{"recursive __index", `local t = setmetatable({[0] = 0}, {__index = function(t, n) return t[n - 1] + 1 end}) return t[5000]`, "5000"},
+		{
+			"recursive __index",
+			`local t = setmetatable({[0] = 0}, {__index = function(t, n) return t[n - 1] + 1 end}) return t[5000]`,
+			"5000",
+		},
 		{"length with holes", `return #{1, nil, 3}, #{nil, nil}, #{unpack({1, nil, 3}, 1, 3)}`, "3 0 3"},
-		{"filled backward", `local t = {} for i = 100, 1, -1 do t[i] = i end return #t, table.concat(t, "", 98)`, "100 9899100"},
-		{"__pairs and __len", `local t = setmetatable({}, {__pairs = function() return ipairs{7} end, __len = function() return 9 end})
+		{
+			"filled backward",
+			`local t = {} for i = 100, 1, -1 do t[i] = i end return #t, table.concat(t, "", 98)`, "100 9899100",
+		},
+		{"__pairs and __len",
+			`local t = setmetatable({}, {__pairs = function() return ipairs{7} end, __len = function() return 9 end})
 			for _, v in pairs(t) do return v, #t end`, "7 9"},
 		{"weak table", `local t, kept = setmetatable({}, {__mode = "v"}), {}
-			;(function() t.a, t.b, t.c = {}, kept, "text" end)() collectgarbage() return t.a, t.b == kept, t.c`, "nil true text"},
-		{"yield in a callback", `return coroutine.wrap(function() return pcall(string.gsub, "a", ".", coroutine.yield) end)()`,
+			;(function() t.a, t.b, t.c = {}, kept, "text" end)() collectgarbage() return t.a, t.b == kept, t.c`,
+			"nil true text"},
+		{"yield in a callback",
+			`return coroutine.wrap(function() return pcall(string.gsub, "a", ".", coroutine.yield) end)()`,
 			"false attempt to yield across C-call boundary"},
-		{"resuming the task", `return coroutine.wrap(coroutine.resume)(coroutine.running())`, "false cannot resume running coroutine"},
+		{
+			"resuming the task", `return coroutine.wrap(coroutine.resume)(coroutine.running())`,
+			"false cannot resume running coroutine",
+		},
 		{"modules", `package.preload.m = function() return {x = 1} end
-			return require("m").x, require("bit") == bit, #require("table.new")(4, 0), (pcall(require, "ffi"))`, "1 true 0 false"},
+			return require("m").x, require("bit") == bit, #require("table.new")(4, 0), (pcall(require, "ffi"))`,
+			"1 true 0 false"},
 		{"environments", `local f = load("return x", "=f", "t", {x = 1}) return f(), setfenv(f, {x = 2})()`, "1 2"},
 		{"appending leaves the original", `local a = ("x"):rep(300) .. "1" local b, c = a .. "2", a .. "3"
 			return a:sub(-2), b:sub(-2), c:sub(-2)`, "x1 12 13"},
-		{"line endings", "\ufeff#!/bin/lua\r\nlocal s = [[\r\na\r\nb]]\r\nreturn #s, debug.getinfo(1).currentline", "3 5"},
+		{
+			"line endings",
+			"\ufeff#!/bin/lua\r\nlocal s = [[\r\na\r\nb]]\r\nreturn #s, debug.getinfo(1).currentline", "3 5",
+		},
 		{"log10", `return math.floor(math.log10(1000)), math.log10(1e15)`, "3 15"},
 		{"syntax error", `return loadstring("x = = 1", "=s")`, "nil s:1: unexpected symbol near '='"},
-		{"goto into a scope", `return loadstring("goto a; local x; ::a:: print(x)", "=s")`, "nil s:1: <goto a> jumps into the scope of a local variable"},
-		{"deep syntax", `return loadstring(("("):rep(1e4), "=s")`, "nil s:1: chunk has too many syntax levels near '('"},
-		{"long chain", `return loadstring("return a" .. ("+a"):rep(1e4), "=s")`, "nil s:1: function or expression too complex"},
+		{
+			"goto into a scope", `return loadstring("goto a; local x; ::a:: print(x)", "=s")`,
+			"nil s:1: <goto a> jumps into the scope of a local variable",
+		},
+		{
+			"deep syntax", `return loadstring(("("):rep(1e4), "=s")`,
+			"nil s:1: chunk has too many syntax levels near '('",
+		},
+		{
+			"long chain", `return loadstring("return a" .. ("+a"):rep(1e4), "=s")`,
+			"nil s:1: function or expression too complex",
+		},
 	} {
 		if got, err := evaluate(newState(), 1e7, c.source); err != nil || got != c.want {
 			t.Errorf("%s: got %q, %v; want %q", c.name, got, err, c.want)
@@ -169,7 +198,9 @@ func TestLimitsCannotBeCaught(t *testing.T) {
 		`local function f() ("x"):gsub(".", f) end f()`:                ErrNestingLimit,
 		`local function f() coroutine.wrap(f)() end f()`:               ErrNestingLimit,
 	} {
-		for _, catch := range []string{"pcall(f)", "xpcall(f, print)", "coroutine.resume(coroutine.create(f))", "load(f)"} {
+		for _, catch := range []string{
+			"pcall(f)", "xpcall(f, print)", "coroutine.resume(coroutine.create(f))", "load(f)",
+		} {
 			_, err := evaluate(New(&fixedBudget{limit: 4 << 20}), 2e6, "local function f() "+source+" end "+catch)
 			if !errors.Is(err, want) {
 				t.Errorf("%s with %s: got %v, want %v", source, catch, err, want)

@@ -47,7 +47,10 @@ const dialTimeout = 10 * time.Second
 func (f *Fetcher) newTransport(host string) *http.Transport {
 	d := &net.Dialer{Timeout: dialTimeout, Control: f.checkAddress}
 	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: d.DialContext, TLSHandshakeTimeout: 10 * time.Second, ForceAttemptHTTP2: true,
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: f.isInsecure(host)}, //nolint:gosec // only for hosts that the operator has named
+		Proxy: http.ProxyFromEnvironment, DialContext: d.DialContext, TLSHandshakeTimeout: 10 * time.Second,
+		ForceAttemptHTTP2: true,
+		TLSClientConfig: &tls.Config{
+			InsecureSkipVerify: f.isInsecure(host),
+		}, //nolint:gosec // only for hosts that the operator has named
 	}
 }

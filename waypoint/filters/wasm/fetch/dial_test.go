@@ -14,12 +14,14 @@ import (
 // Nothing is dialled here: the addresses are only shown to the guard.
 func TestForbiddenAddresses(t *testing.T) {
 	for address, want := range map[string]bool{
-		"169.254.169.254:80": true, "[::ffff:169.254.169.254]:80": true, "[fe80::1]:80": true, "[fe80::1%eth0]:443": true, "224.0.0.1:80": true,
+		"169.254.169.254:80": true, "[::ffff:169.254.169.254]:80": true, "[fe80::1]:80": true,
+		"[fe80::1%eth0]:443": true, "224.0.0.1:80": true,
 		"100.100.100.200:80": true, "168.63.129.16:80": true, "[fd00:ec2::254]:80": true, "[fd20:ce::254]:80": true,
 		"10.96.0.1:443": false, "100.100.100.201:80": false, "127.0.0.1:5000": false, "[2001:db8::1]:443": false,
 	} {
 		var forbidden *forbiddenError
-		if err := new(Fetcher).checkAddress("tcp", address, nil); errors.As(err, &forbidden) != want || !want && err != nil {
+		if err := new(Fetcher).checkAddress("tcp", address, nil); errors.As(err, &forbidden) != want ||
+			!want && err != nil {
 			t.Errorf("%s: %v", address, err)
 		}
 	}
@@ -27,7 +29,9 @@ func TestForbiddenAddresses(t *testing.T) {
 
 // A forbidden address is not dialled, whoever names it, and nobody is asked a second time.
 func TestForbiddenAddressIsNeverDialed(t *testing.T) {
-	blocked := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s has arrived", r.URL) }))
+	blocked := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		t.Errorf("%s has arrived", r.URL)
+	}))
 	defer blocked.Close()
 	var redirects atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -37,10 +41,15 @@ func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	f := &Fetcher{RetryDelay: time.Millisecond, testBlockedAddr: netip.MustParseAddrPort(blocked.Listener.Addr().String())}
-	for url, want := range map[string]int64{blocked.URL: 0, server.URL + "/plugin.wasm": 1, "oci://" + server.Listener.Addr().String() + "/plugin:1": 1} {
+	f := &Fetcher{
+		RetryDelay: time.Millisecond, testBlockedAddr: netip.MustParseAddrPort(blocked.Listener.Addr().String()),
+	}
+	for url, want := range map[string]int64{
+		blocked.URL: 0, server.URL + "/plugin.wasm": 1, "oci://" + server.Listener.Addr().String() + "/plugin:1": 1,
+	} {
 		_, err := f.FetchModule(t.Context(), Source{URL: url})
-		if n := redirects.Swap(0); err == nil || !strings.Contains(err.Error(), "from 127.0.0.1 is not allowed") || n != want {
+		if n := redirects.Swap(0); err == nil ||
+			!strings.Contains(err.Error(), "from 127.0.0.1 is not allowed") || n != want {
 			t.Errorf("%s: %v, after %d redirects", url, err, n)
 		}
 	}

@@ -83,17 +83,21 @@ func TestFetchOverHTTP(t *testing.T) {
 		sha, want string
 		requests  int
 	}{
-		"/plain": {hex.EncodeToString(sum[:]), "", 1}, "/packed": {strings.ToUpper(hex.EncodeToString(sum[:])), "", 1}, "/later": {"", "", 3},
-		"/page": {"", "not a WebAssembly", 1}, "/down": {"", "status 502", MaxAttempts}, "/gone": {"", "status 404", 1},
+		"/plain": {hex.EncodeToString(sum[:]), "", 1}, "/packed": {strings.ToUpper(hex.EncodeToString(sum[:])), "", 1},
+		"/later": {"", "", 3},
+		"/page":  {"", "not a WebAssembly", 1}, "/down": {"", "status 502", MaxAttempts},
+		"/gone":   {"", "status 404", 1},
 		"/plain#": {"00", "expected 00", 1},
 	} {
 		requests = 0
 		got, err := fetchModule(Source{URL: server.URL + path, SHA256: c.sha})
-		if c.want == "" && (err != nil || !bytes.Equal(got, emptyModule)) || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) || requests != c.requests {
+		if c.want == "" && (err != nil || !bytes.Equal(got, emptyModule)) ||
+			c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) || requests != c.requests {
 			t.Errorf("%s: %q, %v, asked %d times", path, got, err, requests)
 		}
 	}
-	if _, err := fetchModule(Source{URL: "file:///etc/passwd"}); err == nil || !strings.Contains(err.Error(), "scheme") {
+	if _, err := fetchModule(Source{URL: "file:///etc/passwd"}); err == nil ||
+		!strings.Contains(err.Error(), "scheme") {
 		t.Error(err)
 	}
 }
@@ -103,7 +107,8 @@ func TestFetchFromRegistry(t *testing.T) {
 	const user, password = "reader", "open"
 	testRegistry := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if u, p, _ := r.BasicAuth(); strings.Contains(r.URL.Path, "private") && (u != user || p != password) || r.URL.Path == "/v2/" && u == "" {
+		if u, p, _ := r.BasicAuth(); strings.Contains(r.URL.Path, "private") && (u != user || p != password) ||
+			r.URL.Path == "/v2/" && u == "" {
 			w.Header().Set("WWW-Authenticate", "Basic")
 			w.WriteHeader(http.StatusUnauthorized)
 			return
@@ -121,7 +126,8 @@ func TestFetchFromRegistry(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := remote.Write(ref, img, remote.WithAuth(&authn.Basic{Username: user, Password: password})); err != nil {
+		if err := remote.Write(ref, img,
+			remote.WithAuth(&authn.Basic{Username: user, Password: password})); err != nil {
 			t.Fatal(err)
 		}
 		d, err := img.Digest()
@@ -131,18 +137,23 @@ func TestFetchFromRegistry(t *testing.T) {
 		return d.Hex
 	}
 	secret := `{"auths": {"https://` + host + `/v1/": {"username": "reader", "password": "open"}}}`
-	docker := push("docker:1", types.DockerManifestSchema2, static.NewLayer(tarGzip(t, "README"), types.DockerLayer), static.NewLayer(tarGzip(t, "plugin.wasm"), types.DockerLayer))
+	docker := push("docker:1", types.DockerManifestSchema2, static.NewLayer(tarGzip(t, "README"), types.DockerLayer),
+		static.NewLayer(tarGzip(t, "plugin.wasm"), types.DockerLayer))
 	push("oci:1", types.OCIManifestSchema1, static.NewLayer(tarGzip(t, "./plugin.wasm"), types.OCILayer))
-	push("artifact:1", types.OCIManifestSchema1, static.NewLayer([]byte("{}"), "application/vnd.module.wasm.config.v1+json"), static.NewLayer(emptyModule, moduleLayerType))
+	push("artifact:1", types.OCIManifestSchema1, static.NewLayer([]byte("{}"),
+		"application/vnd.module.wasm.config.v1+json"), static.NewLayer(emptyModule, moduleLayerType))
 	push("private:1", types.OCIManifestSchema1, static.NewLayer(tarGzip(t, "plugin.wasm"), types.OCILayer))
 	push("empty:1", types.OCIManifestSchema1, static.NewLayer(tarGzip(t, "other"), types.OCILayer))
 	for image, c := range map[string]struct{ secret, sha, want string }{
-		"docker:1": {secret, docker, ""}, "docker@sha256:" + docker: {secret, "", ""}, "oci:1": {secret, "", ""}, "artifact:1": {secret, "", ""}, "private:1": {secret, "", ""},
-		"private:1?": {"", "", "status 401"}, "docker:1?": {secret, "00", "expected 00"}, "empty:1": {secret, "", "does not contain plugin.wasm"}, "none:1": {secret, "", "status 404"},
+		"docker:1": {secret, docker, ""}, "docker@sha256:" + docker: {secret, "", ""}, "oci:1": {secret, "", ""},
+		"artifact:1": {secret, "", ""}, "private:1": {secret, "", ""},
+		"private:1?": {"", "", "status 401"}, "docker:1?": {secret, "00", "expected 00"},
+		"empty:1": {secret, "", "does not contain plugin.wasm"}, "none:1": {secret, "", "status 404"},
 		"oci:1?": {"{", "", "pull secret"},
 	} {
 		got, err := fetchModule(Source{URL: "oci://" + host + "/" + image, SHA256: c.sha, PullSecret: c.secret})
-		if c.want == "" && (err != nil || !bytes.Equal(got, emptyModule)) || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
+		if c.want == "" && (err != nil || !bytes.Equal(got, emptyModule)) ||
+			c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: %q, %v", image, got, err)
 		}
 	}
@@ -163,7 +174,8 @@ func TestOversizedModuleIsRejected(t *testing.T) {
 		_, _ = w.Write(bytes.Repeat(mebibyte.Bytes(), MaxBytes>>20+1))
 	}))
 	defer server.Close()
-	if _, err := fetchModule(Source{URL: server.URL}); err == nil || !strings.Contains(err.Error(), "larger than 256 MiB") {
+	if _, err := fetchModule(Source{URL: server.URL}); err == nil ||
+		!strings.Contains(err.Error(), "larger than 256 MiB") {
 		t.Error(err)
 	}
 }
@@ -188,14 +200,18 @@ func TestOversizedLayerIsRejected(t *testing.T) {
 		switch {
 		case strings.Contains(r.URL.Path, "/manifests/"):
 			w.Header().Set("Content-Type", string(types.OCIManifestSchema1))
-			_, _ = fmt.Fprintf(w, `{"schemaVersion": 2, "mediaType": %q, "config": {"mediaType": %q, "size": 2, "digest": %q}, "layers": [{"mediaType": %q, "size": %d, "digest": %q}]}`,
-				types.OCIManifestSchema1, types.OCIConfigJSON, "sha256:"+strings.Repeat("b", 64), moduleLayerType, long, digest)
+			_, _ = fmt.Fprintf(w,
+				`{"schemaVersion": 2, "mediaType": %q, "config": {"mediaType": %q, "size": 2, "digest": %q}, "layers": [{"mediaType": %q, "size": %d, "digest": %q}]}`,
+				types.OCIManifestSchema1, types.OCIConfigJSON, "sha256:"+strings.Repeat("b", 64),
+				moduleLayerType, long, digest)
 		case strings.Contains(r.URL.Path, "/blobs/"):
 			blobs++
 		}
 	}))
 	defer server.Close()
-	if _, err := fetchModule(Source{URL: "oci://" + strings.TrimPrefix(server.URL, "http://") + "/long:1"}); !errors.As(err, new(*TooLargeError)) || blobs > 0 {
+	if _, err := fetchModule(Source{
+		URL: "oci://" + strings.TrimPrefix(server.URL, "http://") + "/long:1",
+	}); !errors.As(err, new(*TooLargeError)) || blobs > 0 {
 		t.Errorf("%v, and the layer was asked for %d times", err, blobs)
 	}
 	in, out := io.Pipe()

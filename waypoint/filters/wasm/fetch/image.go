@@ -32,7 +32,8 @@ func (f *Fetcher) fetchImage(ctx context.Context, client *http.Client, u *url.UR
 	if err != nil {
 		return nil, err
 	}
-	img, err := remote.Image(ref, remote.WithContext(ctx), remote.WithAuthFromKeychain(keys), remote.WithTransport(client.Transport), remote.WithRetryPredicate(func(error) bool { return false }))
+	img, err := remote.Image(ref, remote.WithContext(ctx), remote.WithAuthFromKeychain(keys),
+		remote.WithTransport(client.Transport), remote.WithRetryPredicate(func(error) bool { return false }))
 	if err != nil {
 		return nil, classifyRegistryError(err)
 	}

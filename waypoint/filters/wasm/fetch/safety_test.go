@@ -18,7 +18,9 @@ import (
 
 // A registry cannot replace the layer of an image that is pinned by its digest.
 func TestLayerDigestIsVerified(t *testing.T) {
-	for mediaType, layer := range map[types.MediaType][]byte{types.OCILayer: tarGzip(t, "plugin.wasm"), moduleLayerType: emptyModule} {
+	for mediaType, layer := range map[types.MediaType][]byte{
+		types.OCILayer: tarGzip(t, "plugin.wasm"), moduleLayerType: emptyModule,
+	} {
 		manifest := fmt.Sprintf(`{"schemaVersion": 2, "config": {"mediaType": %q, "size": 2, "digest": "sha256:%x"},
 			"layers": [{"mediaType": %q, "size": %d, "digest": "sha256:%x"}]}`,
 			types.OCIConfigJSON, sha256.Sum256([]byte("{}")), mediaType, len(layer), sha256.Sum256(layer))
@@ -35,7 +37,9 @@ func TestLayerDigestIsVerified(t *testing.T) {
 					_, _ = w.Write([]byte(manifest))
 				}
 			}))
-			_, err := fetchModule(Source{URL: fmt.Sprintf("oci://%s/a@sha256:%x", server.Listener.Addr(), sha256.Sum256([]byte(manifest)))})
+			_, err := fetchModule(Source{
+				URL: fmt.Sprintf("oci://%s/a@sha256:%x", server.Listener.Addr(), sha256.Sum256([]byte(manifest))),
+			})
 			if (err != nil) != tampered || tampered && !strings.Contains(err.Error(), "checksum") {
 				t.Errorf("%s, tampered = %t: got error %v", mediaType, tampered, err)
 			}
@@ -90,7 +94,9 @@ func TestCredentialsAreChosenDeterministically(t *testing.T) {
 }
 
 func TestConfiguredLimits(t *testing.T) {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(emptyModule) }))
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write(emptyModule)
+	}))
 	defer server.Close()
 	for _, c := range []struct {
 		fetcher Fetcher

@@ -13,11 +13,13 @@ func (m *module) rewriteCode(r *reader) ([]byte, error) {
 	if r.err == nil && uint64(n) != uint64(len(m.funcTypes)) {
 		return nil, errors.New("function count does not match the number of function bodies")
 	}
-	fuel, slicesLeft := binary.AppendUvarint(nil, uint64(m.fuelGlobal())), binary.AppendUvarint(nil, uint64(m.fuelGlobal())+1)
+	fuel, slicesLeft := binary.AppendUvarint(nil, uint64(m.fuelGlobal())),
+		binary.AppendUvarint(nil, uint64(m.fuelGlobal())+1)
 	get := slices.Concat([]byte{opGlobalGet}, fuel)
 	set := slices.Concat([]byte{opGlobalSet}, fuel)
 	check := slices.Concat(
-		get, []byte{opConst, 1, opSub}, set, get, []byte{opConst, 0, opLeSigned, opIf, blockTypeEmpty, opCall}, binary.AppendUvarint(nil, uint64(m.refuelFunc())), []byte{opEnd},
+		get, []byte{opConst, 1, opSub}, set, get, []byte{opConst, 0, opLeSigned, opIf, blockTypeEmpty, opCall},
+		binary.AppendUvarint(nil, uint64(m.refuelFunc())), []byte{opEnd},
 	)
 	out := binary.AppendUvarint(nil, uint64(n)+1)
 	for i := range n {
@@ -111,7 +113,8 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	var prologue []byte
 	if calls {
 		prologue = slices.Concat(
-			[]byte{opGlobalGet}, stack, []byte{opConst}, encodeSignedLEB128(64+8*f.scratchLocal), []byte{opAdd, opLocalTee}, frame,
+			[]byte{opGlobalGet}, stack, []byte{opConst}, encodeSignedLEB128(64+8*f.scratchLocal),
+			[]byte{opAdd, opLocalTee}, frame,
 			[]byte{opConst}, encodeSignedLEB128(maxStack), []byte{opGreaterUnsigned}, f.trapIf(StackExceeded),
 		)
 	}
@@ -134,7 +137,8 @@ func (f *funcRewriter) emitGrowthCheck(table uint32) {
 	const minusOne = 0x7f
 	result := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.out = append(f.out, slices.Concat(
-		[]byte{opLocalTee}, result, []byte{opLocalGet}, result, []byte{opConst, minusOne, opEqual}, f.trapIf(TableExceeded),
+		[]byte{opLocalTee}, result, []byte{opLocalGet}, result, []byte{opConst, minusOne, opEqual},
+		f.trapIf(TableExceeded),
 	)...)
 }
 
@@ -142,7 +146,8 @@ func (f *funcRewriter) emitGrowthCheck(table uint32) {
 func (f *funcRewriter) emitBulkCharge() {
 	length := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.out = append(f.out, slices.Concat(
-		[]byte{opLocalTee}, length, f.getFuel, []byte{opLocalGet}, length, []byte{opConst, 6, opShiftRight, opSub}, f.setFuel,
+		[]byte{opLocalTee}, length, f.getFuel, []byte{opLocalGet}, length,
+		[]byte{opConst, 6, opShiftRight, opSub}, f.setFuel,
 	)...)
 }
 
@@ -164,7 +169,8 @@ func (f *funcRewriter) skipBulkOperands(r *reader, sub uint32) bool {
 // operands passes those of an instruction.
 func skipOperands(r *reader, op byte) {
 	switch {
-	case op == 0x02, op == 0x04, op == 0x0c, op == 0x0d, op == 0x10, op >= 0x20 && op <= 0x26, op == 0x3f, op == 0x40, op == 0x41, op == 0xd0, op == 0xd2:
+	case op == 0x02, op == 0x04, op == 0x0c, op == 0x0d, op == 0x10, op >= 0x20 && op <= 0x26, op == 0x3f, op == 0x40,
+		op == 0x41, op == 0xd0, op == 0xd2:
 		r.skipLEB128(5)
 	case op == 0x42:
 		r.skipLEB128(10)
@@ -187,7 +193,8 @@ func skipOperands(r *reader, op byte) {
 		skipVectorOperands(r, r.readU32())
 	case op <= 0x01, op == 0x05, op == 0x0b, op == 0x0f, op == 0x1a, op == 0x1b, op >= 0x45 && op <= 0xc4, op == 0xd1:
 	case op == 0x12, op == 0x13:
-		r.fail(fmt.Errorf("unsupported instruction %#x: tail calls are not supported; build the plugin without them", op))
+		r.fail(fmt.Errorf("unsupported instruction %#x: tail calls are not supported; build the plugin without them",
+			op))
 	default:
 		r.fail(fmt.Errorf("unsupported instruction %#x", op))
 	}

@@ -100,7 +100,9 @@ type module struct {
 func (m *module) fuelGlobal() uint32 { return m.importedGlobals + m.ownGlobals }
 
 // rest is the index of the function that is called when the counter is used up.
-func (m *module) refuelFunc() uint32 { return m.importedFuncs + uint32(len(m.funcTypes)) } //nolint:gosec // a module has fewer
+func (m *module) refuelFunc() uint32 {
+	return m.importedFuncs + uint32(len(m.funcTypes))
+} //nolint:gosec // a module has fewer
 
 // Meter returns the module with counters. Custom sections, such as the names for debuggers, are left out. It takes time in proportion to the module's length. An
 // error names what is not known: threads, exceptions and tail calls are not.
@@ -109,7 +111,8 @@ func Instrument(wasm []byte) ([]byte, error) {
 		return nil, errors.New("not a WebAssembly module")
 	}
 	if !bytes.HasPrefix(wasm[4:], []byte{1, 0, 0, 0}) {
-		return nil, errors.New("unsupported WebAssembly binary version: expected a version 1 core module, not a component")
+		return nil, errors.New(
+			"unsupported WebAssembly binary version: expected a version 1 core module, not a component")
 	}
 	m := &module{}
 	r := &reader{b: wasm[8:]}
@@ -217,7 +220,8 @@ func (m *module) addGlobals(body []byte, r *reader) []byte {
 		m.ownGlobals = r.readU32()
 	}
 	for _, initial := range []uint32{RoundsPerSlice, StartupSlices, 0} {
-		body = appendToVector(body, slices.Concat([]byte{typeI32, 1, opConst}, encodeSignedLEB128(initial), []byte{opEnd}))
+		body = appendToVector(body,
+			slices.Concat([]byte{typeI32, 1, opConst}, encodeSignedLEB128(initial), []byte{opEnd}))
 	}
 	return body
 }

@@ -20,8 +20,10 @@ func buildModule(code ...byte) []byte {
 	}
 	body := slices.Concat([]byte{1, 2, typeI32}, code, []byte{opEnd})
 	return slices.Concat(
-		[]byte("\x00asm\x01\x00\x00\x00"), section(sectionType, 1, 0x60, 1, typeI32, 1, typeI32), section(sectionFunction, 1, 0), section(sectionMemory, 1, 0, 1),
-		section(sectionExport, 1, 1, 'f', 0, 0), section(sectionCode, slices.Concat([]byte{1}, binary.AppendUvarint(nil, uint64(len(body))), body)...),
+		[]byte("\x00asm\x01\x00\x00\x00"), section(sectionType, 1, 0x60, 1, typeI32, 1, typeI32),
+		section(sectionFunction, 1, 0), section(sectionMemory, 1, 0, 1),
+		section(sectionExport, 1, 1, 'f', 0, 0),
+		section(sectionCode, slices.Concat([]byte{1}, binary.AppendUvarint(nil, uint64(len(body))), body)...),
 		section(sectionCustom, 4, 'n', 'a', 'm', 'e'),
 	)
 }
@@ -64,7 +66,8 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 			t.Errorf("%d: %d, %v", x, got, err)
 		}
 	}
-	if _, err := runModule(t, mustInstrument(t, sum), 3*RoundsPerSlice, 3); err == nil || !strings.Contains(err.Error(), "unreachable") {
+	if _, err := runModule(t, mustInstrument(t, sum), 3*RoundsPerSlice, 3); err == nil ||
+		!strings.Contains(err.Error(), "unreachable") {
 		t.Errorf("too long: %v", err)
 	}
 	if _, err := runModule(t, mustInstrument(t, sum), 3*RoundsPerSlice, 5); err != nil {
@@ -74,13 +77,20 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 		"an endless loop":         {opLoop, blockTypeEmpty, 0x0c, 0, opEnd, opUnreachable},
 		"a function calls itself": {0x20, 0, 0x10, 0, opDrop, 0x20, 0, 0x10, 0}, // twice, so the stack is not what ends it
 		// memory.fill of 64 KiB in an endless loop: that costs as much as a thousand rounds
-		"memory is filled": {opLoop, blockTypeEmpty, 0x41, 0, 0x41, 0, 0x41, 0x80, 0x80, 0x04, 0xfc, 11, 0, 0x0c, 0, opEnd, opUnreachable},
+		"memory is filled": {
+			opLoop, blockTypeEmpty, 0x41, 0, 0x41, 0, 0x41, 0x80, 0x80, 0x04, 0xfc, 11, 0, 0x0c, 0,
+			opEnd, opUnreachable,
+		},
 	} {
 		if name == "a function calls itself" { // only 20 deep
-			code = slices.Concat([]byte{0x20, 0, opIf, blockTypeEmpty, 0x20, 0, 0x41, 1, 0x6b, 0x10, 0, opDrop, 0x20, 0, 0x41, 1, 0x6b, 0x10, 0, opDrop, opEnd, 0x20, 0})
+			code = slices.Concat([]byte{
+				0x20, 0, opIf, blockTypeEmpty, 0x20, 0, 0x41, 1, 0x6b, 0x10, 0, opDrop, 0x20, 0, 0x41, 1, 0x6b, 0x10, 0,
+				opDrop, opEnd, 0x20, 0,
+			})
 		}
 		began := time.Now()
-		if _, err := runModule(t, mustInstrument(t, buildModule(code...)), 30, 10); err == nil || !strings.Contains(err.Error(), "unreachable") {
+		if _, err := runModule(t, mustInstrument(t, buildModule(code...)), 30, 10); err == nil ||
+			!strings.Contains(err.Error(), "unreachable") {
 			t.Errorf("%s: %v", name, err)
 		}
 		if took := time.Since(began); took > 30*time.Second {
@@ -121,15 +131,19 @@ func (s *codeGenerator) randomExpr() []byte {
 	case 1:
 		return []byte{0x20, byte(s.IntN(2))}
 	case 2:
-		return slices.Concat(s.randomExpr(), s.randomExpr(), []byte{[]byte{0x6a, 0x6b, 0x6c, 0x71, 0x72, 0x73}[s.IntN(6)]})
+		return slices.Concat(s.randomExpr(), s.randomExpr(),
+			[]byte{[]byte{0x6a, 0x6b, 0x6c, 0x71, 0x72, 0x73}[s.IntN(6)]})
 	case 3:
-		return slices.Concat(s.randomExpr(), []byte{opIf, typeI32}, s.randomExpr(), []byte{0x05}, s.randomExpr(), []byte{opEnd})
+		return slices.Concat(s.randomExpr(), []byte{opIf, typeI32}, s.randomExpr(), []byte{0x05},
+			s.randomExpr(), []byte{opEnd})
 	case 4: // a byte of memory
 		return slices.Concat(s.randomExpr(), []byte{0x41, 63, 0x71, 0x2d, 0, 0})
 	case 5: // fills memory
-		return slices.Concat([]byte{0x41, 0}, s.randomExpr(), s.randomExpr(), []byte{0x41, 63, 0x71, 0xfc, 11, 0}, s.randomExpr())
+		return slices.Concat([]byte{0x41, 0}, s.randomExpr(), s.randomExpr(),
+			[]byte{0x41, 63, 0x71, 0xfc, 11, 0}, s.randomExpr())
 	case 6: // a loop of a few rounds, whose counter nobody else changes
-		return slices.Concat([]byte{0x41, byte(s.IntN(5) + 1), 0x21, 2, opLoop, blockTypeEmpty}, s.loopFreeExpr(), []byte{0x21, 1, 0x20, 2, 0x41, 1, 0x6b, 0x22, 2, 0x0d, 0, opEnd}, s.randomExpr())
+		return slices.Concat([]byte{0x41, byte(s.IntN(5) + 1), 0x21, 2, opLoop, blockTypeEmpty}, s.loopFreeExpr(),
+			[]byte{0x21, 1, 0x20, 2, 0x41, 1, 0x6b, 0x22, 2, 0x0d, 0, opEnd}, s.randomExpr())
 	case 7:
 		return slices.Concat([]byte{0x02, typeI32}, s.randomExpr(), []byte{0x0c, 0, opEnd})
 	default:

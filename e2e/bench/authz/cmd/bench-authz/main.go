@@ -44,7 +44,8 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 3, "how often each listener of Envoy is measured")
 	flag.DurationVar(&o.window, "window", 2*time.Second, "how long one round takes")
 	flag.IntVar(&o.subcommandRounds, "folders", 1, "how often waypoint authz runs with each folder")
-	flag.DurationVar(&o.timeout, "timeout", 8*time.Minute, "how long the whole may take; on two idle processors it is three minutes")
+	flag.DurationVar(&o.timeout, "timeout", 8*time.Minute,
+		"how long the whole may take; on two idle processors it is three minutes")
 	flag.Parse()
 	if err := runWithTimeout(&o); err != nil {
 		fmt.Fprintln(os.Stderr, "bench-authz:", err)
@@ -56,7 +57,8 @@ func main() {
 func runWithTimeout(o *options) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	ctx, cancel := context.WithTimeoutCause(ctx, o.timeout, fmt.Errorf("it took longer than %v; see -timeout", o.timeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, o.timeout,
+		fmt.Errorf("it took longer than %v; see -timeout", o.timeout))
 	defer cancel()
 	return run(ctx, o)
 }
@@ -66,7 +68,9 @@ func runWithTimeout(o *options) error {
 const libraryBenchmarks = "^(BenchmarkDecide|BenchmarkPrincipalRegex|BenchmarkCompile)$/^([^n].*)$"
 
 func run(ctx context.Context, o *options) error {
-	r := &authzbench.Report{Machine: bench.ThisMachine(), Command: "make bench-authz", EnvoyCosts: map[int][]authzbench.Cost{}}
+	r := &authzbench.Report{
+		Machine: bench.ThisMachine(), Command: "make bench-authz", EnvoyCosts: map[int][]authzbench.Cost{},
+	}
 	r.Machine.EnvoyVersion = envoy.Version
 	own, err := moduleDir(ctx, "github.com/gowaypoint/gowaypoint/e2e/bench/authz")
 	if err != nil {
@@ -86,7 +90,8 @@ func run(ctx context.Context, o *options) error {
 	if r.EngineOutput, err = goCommand(ctx, own, append(args, "-bench", ".", ".")...); err != nil {
 		return err
 	}
-	if r.LibraryOutput, err = goCommand(ctx, library, append(args, "-bench", libraryBenchmarks, "./authz", "./authz/rbac")...); err != nil {
+	if r.LibraryOutput, err = goCommand(ctx, library,
+		append(args, "-bench", libraryBenchmarks, "./authz", "./authz/rbac")...); err != nil {
 		return err
 	}
 	if r.EngineBenchstat, err = benchstat(ctx, own, r.EngineOutput); err != nil {
@@ -109,7 +114,8 @@ func writeReport(o *options, r *authzbench.Report) error {
 	if _, err := os.Stdout.Write(text.Bytes()); err != nil {
 		return err
 	}
-	if err := os.WriteFile(o.outFile, text.Bytes(), 0o644); err != nil { //nolint:gosec // a report that everybody may read
+	if err := os.WriteFile(o.outFile, text.Bytes(),
+		0o644); err != nil { //nolint:gosec // a report that everybody may read
 		return err
 	}
 	results, err := r.Check()
@@ -119,7 +125,8 @@ func writeReport(o *options, r *authzbench.Report) error {
 	var missed []error
 	for _, x := range results {
 		if !x.Met {
-			missed = append(missed, fmt.Errorf("missed: %s, %s: %s, want %s", x.Benchmark, x.Unit, strconv.FormatFloat(x.Measured, 'g', 3, 64), x.LimitLabel))
+			missed = append(missed, fmt.Errorf("missed: %s, %s: %s, want %s", x.Benchmark, x.Unit,
+				strconv.FormatFloat(x.Measured, 'g', 3, 64), x.LimitLabel))
 		}
 	}
 	return errors.Join(missed...)
@@ -154,7 +161,8 @@ func measureEnvoy(ctx context.Context, o *options, r *authzbench.Report) error {
 	for _, n := range authzbench.PolicyCounts {
 		for request, want := range authzbench.ExpectedDecisions(n) {
 			if got, err := e.Decide(n, request); err != nil || got != want {
-				return errors.Join(fmt.Errorf("envoy with %d policies, %+v: allowed %v, %w; want %v", n, request, got, err, want), e.Stop())
+				return errors.Join(fmt.Errorf("envoy with %d policies, %+v: allowed %v, %w; want %v", n, request, got,
+					err, want), e.Stop())
 			}
 		}
 	}
@@ -191,7 +199,8 @@ func goCommand(ctx context.Context, dir string, args ...string) ([]byte, error) 
 		cmd.Stdout = io.MultiWriter(&out, os.Stderr)
 	}
 	if err := cmd.Run(); err != nil {
-		return nil, fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), errors.Join(err, context.Cause(ctx)), out.Bytes())
+		return nil, fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "),
+			errors.Join(err, context.Cause(ctx)), out.Bytes())
 	}
 	return out.Bytes(), nil
 }

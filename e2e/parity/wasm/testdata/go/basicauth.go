@@ -43,7 +43,8 @@ func onRequest(id, count, end uint32) uint32 {
 	method, _ := header(requestHeaders, ":method")
 	sent, _ := header(requestHeaders, "authorization")
 	for _, r := range rules {
-		if strings.HasPrefix(path, r.Prefix) && slices.Contains(r.Methods, method) && !slices.Contains(r.Credentials, strings.TrimPrefix(sent, "Basic ")) {
+		if strings.HasPrefix(path, r.Prefix) && slices.Contains(r.Methods, method) &&
+			!slices.Contains(r.Credentials, strings.TrimPrefix(sent, "Basic ")) {
 			respond(401, "", "www-authenticate", `Basic realm="istio"`)
 			return pauses
 		}

@@ -49,16 +49,29 @@ func proxySetBuffer(kind, start, length uint32, data unsafe.Pointer, size uint32
 func proxyGetProperty(path unsafe.Pointer, pathSize uint32, value, valueSize unsafe.Pointer) uint32
 
 //go:wasmimport env proxy_send_local_response
-func proxySendResponse(status uint32, details unsafe.Pointer, detailsSize uint32, body unsafe.Pointer, bodySize uint32, headers unsafe.Pointer, headersSize, grpc uint32) uint32
+func proxySendResponse(
+	status uint32, details unsafe.Pointer, detailsSize uint32, body unsafe.Pointer, bodySize uint32,
+	headers unsafe.Pointer, headersSize, grpc uint32,
+) uint32
 
 //go:wasmimport env proxy_http_call
-func proxyHTTPCall(cluster unsafe.Pointer, clusterSize uint32, headers unsafe.Pointer, headersSize uint32, body unsafe.Pointer, bodySize uint32, trailers unsafe.Pointer, trailersSize, timeout uint32, token unsafe.Pointer) uint32
+func proxyHTTPCall(
+	cluster unsafe.Pointer, clusterSize uint32, headers unsafe.Pointer, headersSize uint32, body unsafe.Pointer,
+	bodySize uint32, trailers unsafe.Pointer, trailersSize, timeout uint32, token unsafe.Pointer,
+) uint32
 
 //go:wasmimport env proxy_grpc_call
-func proxyGRPCCall(to unsafe.Pointer, toSize uint32, service unsafe.Pointer, serviceSize uint32, method unsafe.Pointer, methodSize uint32, metadata unsafe.Pointer, metadataSize uint32, message unsafe.Pointer, messageSize, timeout uint32, token unsafe.Pointer) uint32
+func proxyGRPCCall(
+	to unsafe.Pointer, toSize uint32, service unsafe.Pointer, serviceSize uint32, method unsafe.Pointer,
+	methodSize uint32, metadata unsafe.Pointer, metadataSize uint32, message unsafe.Pointer,
+	messageSize, timeout uint32, token unsafe.Pointer,
+) uint32
 
 //go:wasmimport env proxy_grpc_stream
-func proxyGRPCStream(to unsafe.Pointer, toSize uint32, service unsafe.Pointer, serviceSize uint32, method unsafe.Pointer, methodSize uint32, metadata unsafe.Pointer, metadataSize uint32, token unsafe.Pointer) uint32
+func proxyGRPCStream(
+	to unsafe.Pointer, toSize uint32, service unsafe.Pointer, serviceSize uint32, method unsafe.Pointer,
+	methodSize uint32, metadata unsafe.Pointer, metadataSize uint32, token unsafe.Pointer,
+) uint32
 
 //go:wasmimport env proxy_grpc_send
 func proxyGRPCSend(token uint32, message unsafe.Pointer, size, end uint32) uint32

@@ -67,14 +67,16 @@ func onRequest(id, count, end uint32) uint32 {
 	case "call":
 		h := pairs(":method", "POST", ":path", rest, ":authority", "service", "x-sent", "yes")
 		var token uint32
-		if proxyHTTPCall(at("service"), 7, at(h), uint32(len(h)), at("question"), 8, nil, 0, 20000, unsafe.Pointer(&token)) == 0 {
+		if proxyHTTPCall(at("service"), 7, at(h), uint32(len(h)), at("question"), 8, nil, 0, 20000,
+			unsafe.Pointer(&token)) == 0 {
 			calls[token] = id
 			return pauses
 		}
 	case "check", "forget": // gRPC's health service, asked with one message: the name as field 1
 		m := "\n" + string(rune(len(rest))) + rest
 		var token uint32
-		if proxyGRPCCall(at("health"), 6, at(health), uint32(len(health)), at("Check"), 5, nil, 0, at(m), uint32(len(m)), 20000, unsafe.Pointer(&token)) == 0 {
+		if proxyGRPCCall(at("health"), 6, at(health), uint32(len(health)), at("Check"), 5, nil, 0, at(m),
+			uint32(len(m)), 20000, unsafe.Pointer(&token)) == 0 {
 			if calls[token] = id; what == "check" {
 				return pauses
 			}
@@ -83,7 +85,8 @@ func onRequest(id, count, end uint32) uint32 {
 	case "watch", "once": // the same on a stream, until the first answer
 		m := "\n" + string(rune(len(rest))) + rest
 		var token uint32
-		if proxyGRPCStream(at("health"), 6, at(health), uint32(len(health)), at("Watch"), 5, nil, 0, unsafe.Pointer(&token)) == 0 {
+		if proxyGRPCStream(at("health"), 6, at(health), uint32(len(health)), at("Watch"), 5, nil, 0,
+			unsafe.Pointer(&token)) == 0 {
 			calls[token] = id
 			proxyGRPCSend(token, at(m), uint32(len(m)), 1)
 			return pauses
